@@ -210,7 +210,7 @@ impl Admin {
 
     /// Waits until a console page of an access key's session may run.
     pub async fn key_page_turn(&self, key: &AccessKey) -> ApiResult<Turn> {
-        let limit = self.database()?.metering.tenant_limits(key.tenant).await.ok().and_then(|limits| limits.rate.requests);
+        let limit = self.services()?.metering.tenant_limits(key.tenant).await.ok().and_then(|limits| limits.rate.requests);
         self.admission.enter(Party::Users(key.tenant_name.to_string()), Queue::Pages, limit).await
     }
 

@@ -27,7 +27,7 @@ where
         }
         derive(current).await
     };
-    for setting in update_bucket(&context.author, &*context.database()?.objects, bucket.id, checked).await? {
+    for setting in update_bucket(&context.author, &*context.services()?.objects, bucket.id, checked).await? {
         if let BucketSetting::Config(change) = setting {
             bucket.config.apply(change);
         }

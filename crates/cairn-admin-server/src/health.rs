@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::connections::{self, HttpResponse};
-use super::{Admin, Database, space};
+use super::{Admin, Database, Services, space};
 
 const CONNECTIONS_MAX: usize = 64;
 /// How often a task on the threads that serve requests reports progress to the thread of the health checks.
@@ -32,7 +32,7 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 impl Admin {
     /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
     pub fn space_shortage(&self) -> Option<String> {
-        self.database.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
+        self.services.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
     }
 
     /// Succeeds if the gateway accepts writes, apart from a lack of space, and otherwise explains why not.
@@ -40,11 +40,11 @@ impl Admin {
         if self.stopping.load(Ordering::Relaxed) {
             return Err("the gateway is shutting down".to_owned());
         }
-        let database = self.database.get().ok_or_else(|| self.starting())?;
+        let services = self.services.get().ok_or_else(|| self.starting())?;
         if self.is_creating_buckets.load(Ordering::Relaxed) {
             return Err("the gateway is creating the buckets of its manifests".to_owned());
         }
-        if database.is_ready() { Ok(()) } else { Err(why_not_ready(self, database)) }
+        if services.first.is_ready() { Ok(()) } else { Err(why_not_ready(self, &services.first)) }
     }
 
     /// The result of `/readyz`.
@@ -65,7 +65,7 @@ impl Admin {
         if self.stopping.load(Ordering::Relaxed) {
             return false;
         }
-        let Some(Database { backend, .. }) = self.database.get() else { return false };
+        let Some(Services { first: Database { backend, .. }, .. }) = self.services.get() else { return false };
         (backend.reads_from_standbys() && backend.has_two_zones()) || backend.reads_from_read_only_disks()
     }
 }

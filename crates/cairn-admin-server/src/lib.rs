@@ -4,8 +4,8 @@
 //! locked, before the store is open, so that a slow or stuck start can be inspected.
 //!
 //! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. Code that
-//! several handlers share is in `lookup.rs`, `views.rs` and `bucket_update.rs`. The binary supplies the running store as a
-//! [`Database`], and implements the traits in `backend.rs`.
+//! several handlers share is in `lookup.rs`, `views.rs` and `bucket_update.rs`. The binary supplies the running store as
+//! [`Services`], and implements the traits in `backend.rs`.
 
 // The event macro in `audit_log.rs` recurses once for each field.
 #![recursion_limit = "256"]
@@ -39,6 +39,7 @@ mod request;
 mod root_keys;
 mod router;
 mod routes;
+mod services;
 mod socket;
 mod space;
 mod standing;
@@ -50,12 +51,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cairn_admin_api::ConsoleLink;
-use cairn_catalog::AdminCatalog;
 use cairn_catalog::postgres::PostgresSettings;
-use cairn_disk::Random;
-use cairn_store::Store;
-use cairn_store::api::{ObjectOwnership, ObjectStore};
-use cairn_store::directory::Directory;
 pub use cairn_store::directory::TenantNames;
 use cairn_types::ZoneName;
 use futures::future::BoxFuture;
@@ -74,69 +70,7 @@ pub use self::handlers::zones::status as zone_status;
 pub use self::listeners::Listeners;
 pub use self::probes::Probes;
 pub use self::router::{openapi_document, openapi_text};
-
-/// Handles to one open catalog database and the store on it.
-pub struct Database {
-    /// Objects, accounts and keys.
-    pub store: Arc<Store>,
-    /// The database's catalog.
-    pub catalog: AdminCatalog,
-    /// The audits of this database.
-    pub audits: Arc<cairn_maintenance::audit::Audits>,
-    /// The storage engines.
-    pub backend: Backend,
-    /// The source of new credentials.
-    pub random: Arc<dyn Random>,
-    /// The store as S3 clients see it, across all databases.
-    pub objects: Arc<dyn ObjectStore>,
-    /// The stores of all databases.
-    pub stores: cairn_store::Databases,
-    /// The remotes and imports of all databases.
-    pub imports: Arc<cairn_remote::Imports>,
-    /// The usage history and the limits of all databases.
-    pub metering: Arc<cairn_store::metering::Metering>,
-    /// The bucket history of all databases.
-    pub history: Arc<cairn_store::history::History>,
-    /// The server access logs that this gateway writes.
-    pub server_logs: Arc<cairn_s3::server_log::ServerLogs>,
-    /// The rules for tenants, keys, people and the trash.
-    pub directory: Arc<Directory>,
-    /// Where clients reach the S3 API. Only the first database's value is used.
-    pub endpoints: Endpoints,
-    /// The Object Ownership of new buckets. Only the first database's value is used.
-    pub default_object_ownership: ObjectOwnership,
-    /// The catalogs and engines of [`cairn_store::Databases::additional`] (ADR 16). Only the first database has any.
-    pub additional: Vec<Self>,
-}
-
-impl Database {
-    /// Whether this database accepts writes.
-    fn is_ready(&self) -> bool {
-        self.store.is_ready() && self.backend.has_two_zones()
-    }
-
-    /// Whether every PostgreSQL database has a verified primary. Always true in embedded mode.
-    pub fn has_primaries(&self) -> bool {
-        self.databases().all(|database| database.backend.has_primary())
-    }
-
-    /// A sentence for each part of a bucket's policy that does not have the effect that its text suggests.
-    pub async fn policy_warnings(&self, bucket: &cairn_store::api::Bucket) -> ApiResult<Vec<String>> {
-        let mut warnings = self.store.entities_of(bucket.tenant).principal_warnings(&bucket.config).await?;
-        let facts = cairn_s3::auth::authorizer::bucket_facts(bucket, cairn_store::api::PublicAccessBlock::NONE);
-        if self.endpoints.sees_only_proxies
-            && let Ok(Some(policy)) = facts.policy()
-        {
-            warnings.extend(policy.source_ip_warning());
-        }
-        Ok(warnings)
-    }
-
-    /// This database, then the additional ones.
-    pub fn databases(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(&self.additional)
-    }
-}
+pub use self::services::{Database, Services};
 
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
@@ -156,7 +90,7 @@ pub struct Admin {
     masters: OnceLock<Vec<Vec<String>>>,
     /// The settings of each PostgreSQL database, which are known before the store is open. An embedded store has none.
     catalog_settings: OnceLock<Vec<PostgresSettings>>,
-    database: OnceLock<Database>,
+    services: OnceLock<Services>,
     /// The S3 service, which explains its access decisions. The reference is weak, because the service holds this `Admin` for its
     /// health checks.
     s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
@@ -195,7 +129,7 @@ impl Admin {
             zone_locations: zone_locations.into_iter().collect(),
             masters: OnceLock::new(),
             catalog_settings: OnceLock::new(),
-            database: OnceLock::new(),
+            services: OnceLock::new(),
             s3: OnceLock::new(),
             stopping: AtomicBool::new(false),
             is_creating_buckets: AtomicBool::new(false),
@@ -282,8 +216,10 @@ impl Admin {
     }
 
     /// Records that the store is open, and starts the job that deletes tenants.
-    pub fn opened(self: &Arc<Self>, database: Database) {
-        self.database.get_or_init(|| database).directory.start(Arc::<Self>::downgrade(self));
+    pub fn opened(self: &Arc<Self>, services: Services) -> &Services {
+        let services = self.services.get_or_init(|| services);
+        services.directory.start(Arc::<Self>::downgrade(self));
+        services
     }
 
     /// Records whether the gateway is creating the buckets of its manifests, which fails the readiness check.
@@ -301,8 +237,8 @@ impl Admin {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the first database, or `Unavailable` while the store is being opened.
-    pub fn database(&self) -> ApiResult<&Database> {
-        self.database.get().ok_or_else(|| ApiError::unavailable(self.starting()))
+    /// Returns the services, or `Unavailable` while the store is being opened.
+    pub fn services(&self) -> ApiResult<&Services> {
+        self.services.get().ok_or_else(|| ApiError::unavailable(self.starting()))
     }
 }

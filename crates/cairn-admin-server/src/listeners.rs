@@ -63,8 +63,8 @@ impl Listeners {
             let _ = running.await;
         }
         // Mutations outlive their connections. Taking every lock waits for those that hold one.
-        if let Ok(database) = self.admin.database()
-            && tokio::time::timeout(CHANGE_TIMEOUT, self.admin.locks.take(database, crate::locks::Locks::ALL)).await.is_err()
+        if let Ok(services) = self.admin.services()
+            && tokio::time::timeout(CHANGE_TIMEOUT, self.admin.locks.take(services, crate::locks::Locks::ALL)).await.is_err()
         {
             tracing::warn!("shut down during an admin change; check whether it took effect");
         }

@@ -4,7 +4,7 @@ use cairn_admin_api::endpoints::{ChangeEntity, CreateEntity, ExpireNow, RewindBu
 use cairn_admin_api::{Endpoint as _, Lock, Operation};
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::Database;
+use crate::Services;
 use crate::caller::Caller;
 
 /// The mutations that a tenant can make slow, with a large document, a long history or many buckets. They are safe without locks:
@@ -35,14 +35,14 @@ impl Locks {
     pub const ALL: &[Lock] = &[Lock::Zones, Lock::Bulk, Lock::MasterKeys, Lock::Directory];
 
     /// Takes locks, which must be in the order of [`Locks::ALL`].
-    pub async fn take<'a>(&'a self, first: &'a Database, locks: &[Lock]) -> Vec<MutexGuard<'a, ()>> {
+    pub async fn take<'a>(&'a self, services: &'a Services, locks: &[Lock]) -> Vec<MutexGuard<'a, ()>> {
         let mut guards = Vec::new();
         for lock in locks {
             guards.push(match lock {
                 Lock::Zones => self.zones.lock().await,
                 Lock::Bulk => self.bulk.lock().await,
                 Lock::MasterKeys => self.master_keys.lock().await,
-                Lock::Directory => first.directory.lock().await,
+                Lock::Directory => services.directory.lock().await,
             });
         }
         guards

@@ -7,7 +7,7 @@ use cairn_store::directory::{TenantNames, find_bucket, find_tenant};
 use cairn_store::{Store, administration as administered, api as stored};
 use cairn_types::{BucketId, BucketName, Now, ObjectKey};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::views::iso8601;
 
@@ -17,24 +17,24 @@ pub fn wall_time() -> cairn_types::WallTime {
 }
 
 /// Reads catalog time and the wall clock.
-pub async fn now(database: &Database) -> ApiResult<Now> {
-    Ok(database.directory.now().await?)
+pub async fn now(services: &Services) -> ApiResult<Now> {
+    Ok(services.directory.now().await?)
 }
 
 /// Finds a bucket with its settings, which [`find_bucket`] lacks for a bucket in an additional database.
-pub async fn find_with_settings(database: &Database, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
-    let entry = find_bucket(&database.store, tenant, name).await?;
+pub async fn find_with_settings(services: &Services, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
+    let entry = find_bucket(&services.first.store, tenant, name).await?;
     if entry.id.database() == 0 {
         return Ok(entry);
     }
-    Ok(stored::Bucket { owner_name: entry.owner_name, ..database.objects.current_bucket(entry.id).await? })
+    Ok(stored::Bucket { owner_name: entry.owner_name, ..services.objects.current_bucket(entry.id).await? })
 }
 
 /// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
-pub async fn find_for_removal(database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
+pub async fn find_for_removal(services: &Services, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
     let BucketRemoval { tenant, created } = removal;
     // In an additional database, the name's record has neither the bucket's creation time nor its settings.
-    let found = find_with_settings(database, &find_tenant(&database.store, tenant.as_deref()).await?, name).await?;
+    let found = find_with_settings(services, &find_tenant(&services.first.store, tenant.as_deref()).await?, name).await?;
     match created {
         Some(created) if *created != iso8601(found.created_ms) => Err(ApiError::not_found(format!(
             "the bucket {name} that was created at {created} no longer exists; another bucket now has its name"
@@ -52,10 +52,10 @@ pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
 }
 
 /// Fails if no bucket may be created now.
-pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
+pub async fn check_names_are_known(services: &Services) -> ApiResult<()> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
     // Only a shared catalog has this risk, because an embedded catalog is copied together with its objects.
-    let catalog = &database.catalog;
+    let catalog = &services.first.catalog;
     if catalog.is_shared() && catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss()
     {
         let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \

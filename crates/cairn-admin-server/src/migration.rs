@@ -12,7 +12,7 @@ use cairn_store::Store;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{Database, MigrationTarget};
+use crate::{MigrationTarget, Services};
 use cairn_admin_api::{self as api, MigrationState};
 
 /// How long the target store may take to finish its uploads and close its session.
@@ -38,21 +38,21 @@ pub struct Migration {
 impl Migration {
     /// Starts the copy in the background. `for_logs` is the same target, which is opened again for the last log lines.
     pub fn start(
-        database: &Database,
+        services: &Services,
         configuration: PathBuf,
         target: Box<dyn MigrationTarget>,
         for_logs: Box<dyn MigrationTarget>,
     ) -> Arc<Self> {
         let migration = Arc::new(Self {
             configuration,
-            logs: database.server_logs.clone(),
+            logs: services.server_logs.clone(),
             run: Run::new("migration"),
             running: Mutex::default(),
             last: Mutex::default(),
             ending: watch::Sender::new(false),
         });
-        let store = database.store.clone();
-        let name = database.backend.store().to_string();
+        let store = services.first.store.clone();
+        let name = services.first.backend.store().to_string();
         cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, target, for_logs)));
         migration
     }

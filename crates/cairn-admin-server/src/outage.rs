@@ -12,7 +12,7 @@ use cairn_store::directory::{find_bucket, find_tenant};
 use cairn_types::BucketId;
 use serde_json::Value;
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 
 /// How often a running read checks whether an outage has begun.
@@ -54,64 +54,64 @@ impl OutageScope {
     }
 
     /// The numbers of the databases in this scope. There are none if the bucket cannot be found, which the handler reports.
-    async fn databases(&self, first: &Database) -> Vec<usize> {
+    async fn databases(&self, services: &Services) -> Vec<usize> {
         match self {
             Self::None => Vec::new(),
-            Self::All => (1..=first.additional.len()).collect(),
+            Self::All => (1..=services.additional.len()).collect(),
             Self::Database(number) => vec![*number],
             Self::Bucket { tenant, name } => {
-                let Ok(tenant) = find_tenant(&first.store, tenant.as_deref()).await else { return Vec::new() };
-                find_bucket(&first.store, &tenant, name).await.map_or_default(|bucket| vec![bucket.id.database()])
+                let Ok(tenant) = find_tenant(&services.first.store, tenant.as_deref()).await else { return Vec::new() };
+                find_bucket(&services.first.store, &tenant, name).await.map_or_default(|bucket| vec![bucket.id.database()])
             }
         }
     }
 
     /// Why one of the databases is unavailable. It does I/O only during an outage.
-    async fn outage(&self, first: &Database) -> Option<String> {
-        if first.stores.unavailable().is_empty() {
+    async fn outage(&self, services: &Services) -> Option<String> {
+        if services.stores.unavailable().is_empty() {
             return None;
         }
-        outage_of(first, &Box::pin(self.databases(first)).await)
+        outage_of(services, &Box::pin(self.databases(services)).await)
     }
 
     /// Completes when one of the databases is unavailable.
-    async fn next_outage(&self, first: &Database) -> String {
+    async fn next_outage(&self, services: &Services) -> String {
         // Finding the numbers can take I/O, so it is done only once, when any database becomes unavailable.
         let mut numbers = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if numbers.is_none() && !first.stores.unavailable().is_empty() {
-                numbers = Some(Box::pin(self.databases(first)).await);
+            if numbers.is_none() && !services.stores.unavailable().is_empty() {
+                numbers = Some(Box::pin(self.databases(services)).await);
             }
-            if let Some(cause) = outage_of(first, numbers.as_deref().unwrap_or_default()) {
+            if let Some(cause) = outage_of(services, numbers.as_deref().unwrap_or_default()) {
                 return cause;
             }
         }
     }
 
     /// Runs a read, unless one of the databases is or becomes unavailable. The error says which one.
-    pub async fn unless_unavailable<T>(&self, first: &Database, work: impl Future<Output = T>) -> Result<T, String> {
-        if *self == Self::None || first.additional.is_empty() {
+    pub async fn unless_unavailable<T>(&self, services: &Services, work: impl Future<Output = T>) -> Result<T, String> {
+        if *self == Self::None || services.additional.is_empty() {
             return Ok(work.await);
         }
-        if let Some(cause) = self.outage(first).await {
+        if let Some(cause) = self.outage(services).await {
             return Err(cause);
         }
         tokio::select! {
             biased;
             result = work => Ok(result),
-            cause = self.next_outage(first) => Err(cause),
+            cause = self.next_outage(services) => Err(cause),
         }
     }
 
     /// Refuses a change that cannot complete.
-    pub async fn check_change(&self, first: &Database) -> ApiResult<()> {
-        if let Some(cause) = self.outage(first).await {
+    pub async fn check_change(&self, services: &Services) -> ApiResult<()> {
+        if let Some(cause) = self.outage(services).await {
             return Err(refusal(&cause));
         }
         // Standbys may still serve reads, but the change would take effect in only some databases.
         if *self == Self::All
-            && let Some(index) = first.additional.iter().position(|database| !database.backend.has_primary())
+            && let Some(index) = services.additional.iter().position(|database| !database.backend.has_primary())
         {
             return Err(refusal(&format!("catalog database {} has no primary", index + 1)));
         }
@@ -120,19 +120,19 @@ impl OutageScope {
 
     /// Turns `Unavailable` into `OutcomeUnknown` if an outage began during a change, because an earlier commit of that change may
     /// have succeeded.
-    pub async fn qualify(&self, first: &Database, error: ApiError) -> ApiError {
+    pub async fn qualify(&self, services: &Services, error: ApiError) -> ApiError {
         if error.code != FailureCode::Unavailable {
             return error;
         }
-        match self.outage(first).await {
+        match self.outage(services).await {
             Some(cause) => StoreError::OutcomeUnknown(cause).into(),
             None => error,
         }
     }
 }
 
-fn outage_of(first: &Database, numbers: &[usize]) -> Option<String> {
-    numbers.iter().find_map(|number| first.stores.get(*number).ok()?.outage())
+fn outage_of(services: &Services, numbers: &[usize]) -> Option<String> {
+    numbers.iter().find_map(|number| services.stores.get(*number).ok()?.outage())
 }
 
 /// The error of a request that has not started, or only reads.
@@ -142,12 +142,12 @@ pub fn refusal(cause: &str) -> ApiError {
 
 /// Reads from one database. The result is `None` if that is an additional one, and it is unavailable.
 pub async fn read<T, E: Into<ApiError>>(
-    first: &Database,
+    services: &Services,
     number: usize,
     work: impl Future<Output = Result<T, E>>,
 ) -> ApiResult<Option<T>> {
     let work = Box::pin(async { work.await.map_err(Into::<ApiError>::into) });
-    match first.stores.get(number)?.if_available(work).await {
+    match services.stores.get(number)?.if_available(work).await {
         Err(error) if number != 0 && error.code == FailureCode::Unavailable => Ok(None),
         result => result.map(Some),
     }
@@ -155,12 +155,12 @@ pub async fn read<T, E: Into<ApiError>>(
 
 /// Runs one [`read`] for each database at once. Returns the results with their databases, and the unavailable databases.
 pub async fn read_each<T>(
-    first: &Database,
+    services: &Services,
     works: Vec<impl Future<Output = StoreResult<T>>>,
 ) -> ApiResult<(Vec<(usize, T)>, Vec<usize>)> {
     let mut reads = Vec::new();
     for (number, work) in works.into_iter().enumerate() {
-        reads.push(read(first, number, work));
+        reads.push(read(services, number, work));
     }
     let mut known = Vec::new();
     let mut unavailable = Vec::new();
@@ -173,7 +173,7 @@ pub async fn read_each<T>(
     Ok((known, unavailable))
 }
 
-impl Database {
+impl Services {
     /// Runs a read that concerns one bucket. Unlike an S3 request, it does not wait for an additional database to return.
     pub async fn read_bucket<T>(&self, tenant: &str, name: &str, work: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
         let scope = OutageScope::Bucket { tenant: Some(tenant.to_owned()), name: name.to_owned() };

@@ -44,23 +44,23 @@ impl Probes {
 impl Health for Probes {
     fn passes(&self, probe: Probe) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Ok(database) = self.admin.database() else { return probe == Probe::Live };
+            let Ok(services) = self.admin.services() else { return probe == Probe::Live };
             match probe {
                 Probe::Live => true,
                 Probe::Ready => self.admin.readiness().is_ok() || self.admin.serves_only_reads(),
                 Probe::Write => {
                     self.admin.readiness().is_ok()
-                        && database.has_primaries()
-                        && database.databases().all(Database::is_ready)
+                        && services.has_primaries()
+                        && services.databases().all(Database::is_ready)
                         && self.admin.space_shortage().is_none()
                 }
-                Probe::Read if database.backend.reads_from_read_only_disks() => true,
+                Probe::Read if services.first.backend.reads_from_read_only_disks() => true,
                 Probe::Read => {
-                    (database.has_primaries() || database.backend.reads_from_standbys())
-                        && database.databases().all(has_read_quorum)
+                    (services.has_primaries() || services.first.backend.reads_from_standbys())
+                        && services.databases().all(has_read_quorum)
                 }
                 // This probe always fails for an embedded store, because no other gateway could serve during the maintenance.
-                Probe::Maintenance => matches!(database.backend.form, Mode::Clusters { .. }) && self.is_healthy().await,
+                Probe::Maintenance => matches!(services.first.backend.form, Mode::Clusters { .. }) && self.is_healthy().await,
             }
         })
     }

@@ -20,7 +20,7 @@ use crate::authority::Authority;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::precondition::Precondition;
-use crate::{Admin, Database, Turn, connections, standing};
+use crate::{Admin, Services, Turn, connections, standing};
 
 /// Replaces an empty path segment during routing. An empty name must reach its handler, but axum matches no empty parameter.
 const EMPTY_SEGMENT: &str = "\0";
@@ -36,19 +36,19 @@ pub struct RequestContext {
 
 impl RequestContext {
     fn new(admin: Arc<Admin>, caller: Caller, operation: &Operation, precondition: Precondition) -> ApiResult<Self> {
-        let confined_by = if caller.is_confined() { Some(admin.database()?.metering.clone()) } else { None };
+        let confined_by = if caller.is_confined() { Some(admin.services()?.metering.clone()) } else { None };
         let author = Author::administrator(operation.name, confined_by, caller.name(), caller.address());
         Ok(Self { admin, caller, author, precondition })
     }
 
-    /// The first database, or `Unavailable` while the store is being opened.
-    pub fn database(&self) -> ApiResult<&Database> {
-        self.admin.database()
+    /// The services, or `Unavailable` while the store is being opened.
+    pub fn services(&self) -> ApiResult<&Services> {
+        self.admin.services()
     }
 
     /// The rules for tenants, keys, people and the trash.
     pub fn directory(&self) -> ApiResult<&Directory> {
-        Ok(&self.database()?.directory)
+        Ok(&self.services()?.directory)
     }
 }
 

@@ -14,7 +14,7 @@ impl Admin {
 
     /// Whether this gateway's root key works, and which earlier ones do.
     pub async fn root_keys(&self) -> ApiResult<RootKeys> {
-        let store = &self.database()?.store;
+        let store = &self.services()?.first.store;
         let Some(own) = self.root_key.get() else { return Ok(RootKeys::default()) };
         let now = lookup::wall_time();
         let mut replaced = store.earlier_root_keys(now).await?;

@@ -28,7 +28,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::outage::{self, OutageScope};
 use crate::request::{self, Admitted};
 use crate::routes::{Done, Prepare, Prepared, Route, Routes};
-use crate::{Admin, Database, handlers, locks, openapi};
+use crate::{Admin, Services, handlers, locks, openapi};
 
 /// The deadline for a response. A mutation that exceeds it continues, and its outcome is logged.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -120,8 +120,8 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         let reading = async move {
             // The inputs are dropped within the turn, because freeing a large body takes time too.
             drop(inputs);
-            let Ok(first) = admin.database() else { return work.await };
-            scope.unless_unavailable(first, work).await.map_err(|cause| outage::refusal(&cause))?
+            let Ok(services) = admin.services() else { return work.await };
+            scope.unless_unavailable(services, work).await.map_err(|cause| outage::refusal(&cause))?
         };
         return Ok(turn.run(Box::pin(reading)).await?.response);
     };
@@ -129,9 +129,9 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         let changing = async {
             let locks = locks::needed(&operation, &caller);
             let entry = AuditEntry::new(&operation, action, caller, inputs);
-            let mut guards = if operation.needs_store { admin.locks.take(admin.database()?, locks).await } else { Vec::new() };
-            let outcome = match admin.database() {
-                Ok(first) => change(first, &scope, &mut guards, work).await,
+            let mut guards = if operation.needs_store { admin.locks.take(admin.services()?, locks).await } else { Vec::new() };
+            let outcome = match admin.services() {
+                Ok(services) => change(services, &scope, &mut guards, work).await,
                 Err(_) => work.await,
             };
             entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
@@ -141,7 +141,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         // Waiting for the gateways' caches to forget a removed bucket is no work, so it needs no turn.
         drop(turn);
         if operation.removes_bucket {
-            admin.database()?.objects.wait_for_cache_expiry().await;
+            admin.services()?.objects.wait_for_cache_expiry().await;
         }
         Ok(outcome?.response)
     };
@@ -152,15 +152,15 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
 
 /// Runs a mutation, unless it needs a catalog database that is unavailable.
 async fn change(
-    first: &Database,
+    services: &Services,
     scope: &OutageScope,
     guards: &mut Vec<MutexGuard<'_, ()>>,
     mut work: BoxFuture<'static, ApiResult<Done>>,
 ) -> ApiResult<Done> {
-    scope.check_change(first).await?;
+    scope.check_change(services).await?;
     let outcome = if *scope == OutageScope::All {
         work.await
-    } else if let Ok(outcome) = scope.unless_unavailable(first, &mut work).await {
+    } else if let Ok(outcome) = scope.unless_unavailable(services, &mut work).await {
         outcome
     } else {
         // The bucket's database became unavailable during the change. The change waits for it without the locks, so that it does
@@ -170,7 +170,7 @@ async fn change(
     };
     match outcome {
         Ok(done) => Ok(done),
-        Err(error) => Err(scope.qualify(first, error).await),
+        Err(error) => Err(scope.qualify(services, error).await),
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn check(
     tenant: &str,
     operation: &Operation,
 ) -> ApiResult<()> {
-    let directory = &admin.database()?.directory;
+    let directory = &admin.services()?.directory;
     let token = token_hash(admin, caller).await?;
     let demand = demand(operation);
     // The token file may have changed while the request waited for its turn.
@@ -62,8 +62,8 @@ pub(crate) fn demand(operation: &Operation) -> Demand {
 /// The limit on requests per second of the caller's tenant. A retired token is refused, so that it cannot fill the queues of a
 /// later tenant with the same name.
 pub(crate) async fn request_limit(admin: &Admin, caller: &Caller, tenant: &str) -> ApiResult<Option<u64>> {
-    let Ok(database) = admin.database() else { return Ok(None) };
-    Ok(database.directory.request_limit(tenant, token_hash(admin, caller).await?).await?)
+    let Ok(services) = admin.services() else { return Ok(None) };
+    Ok(services.directory.request_limit(tenant, token_hash(admin, caller).await?).await?)
 }
 
 /// The current hash of the token with the caller's token name. `None` if the caller used no token, or no token has that name.

@@ -56,8 +56,8 @@ impl Console {
             jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
             let console = self.clone();
             jobs.start(Registration::watcher("console-sessions", move |_| trust::watch(console.clone())));
-            if let Ok(database) = self.settings.admin.database() {
-                database.store.jobs().attach(&jobs);
+            if let Ok(services) = self.settings.admin.services() {
+                services.first.store.jobs().attach(&jobs);
             }
             let slots = connections::slots(CONNECTIONS_MAX);
             let sources = ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX);

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
-use cairn_admin_server::Database;
+use cairn_admin_server::Services;
 use cairn_catalog::notes::{CONSOLE_SESSIONS, Note};
 use cairn_disk::Random;
 use cairn_store::console_sessions::{KEY_SHARDS, PEOPLE_SHARDS, shard};
@@ -95,7 +95,7 @@ pub struct Record {
     pub basis: Basis,
 }
 
-/// What a session depends on besides its credential. Release 0.6.0 ignores these fields, and drops them when it rewrites a note.
+/// What a session depends on besides its credential.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Basis {
     /// Names the token, CA or identity provider that a gateway must still accept. See `trust.rs`.
@@ -182,33 +182,33 @@ pub struct Sessions {
 
 impl Sessions {
     /// Stores a record and returns its ticket.
-    pub async fn create(&self, database: &Database, new: NewRecord<'_>, now: u64) -> Outcome<String> {
+    pub async fn create(&self, services: &Services, new: NewRecord<'_>, now: u64) -> Outcome<String> {
         let shard = new.owner.shard();
-        match self.create_in(database, shard, &new, now).await {
+        match self.create_in(services, shard, &new, now).await {
             // An administrator must be able to sign in while the catalog is unavailable.
-            Err(_) if shard == ADMIN_SHARD => self.create_in(database, LOCAL_SHARD, &new, now).await,
+            Err(_) if shard == ADMIN_SHARD => self.create_in(services, LOCAL_SHARD, &new, now).await,
             outcome => outcome,
         }
     }
 
-    async fn create_in(&self, database: &Database, shard: u8, new: &NewRecord<'_>, now: u64) -> Outcome<String> {
-        let ticket = format!("{shard}.{}", secret(&*database.random));
+    async fn create_in(&self, services: &Services, shard: u8, new: &NewRecord<'_>, now: u64) -> Outcome<String> {
+        let ticket = format!("{shard}.{}", secret(&*services.random));
         let record = Record::new(&ticket, new, now);
         let add = |records: &mut Vec<Record>| {
             insert(records, record.clone(), now);
             Some(())
         };
-        self.change(database, shard, add).await?;
+        self.change(services, shard, add).await?;
         Ok(ticket)
     }
 
     /// Returns a ticket's unexpired record. With `allows_stale`, a store administrator's record is also found while the catalog
     /// is unavailable, in the note as this gateway last read it.
-    pub async fn find(&self, database: &Database, ticket: &str, now: u64, allows_stale: bool) -> Outcome<Option<Record>> {
+    pub async fn find(&self, services: &Services, ticket: &str, now: u64, allows_stale: bool) -> Outcome<Option<Record>> {
         let records = match shard_of(ticket) {
             None => return Ok(None),
             Some(LOCAL_SHARD) => self.local.lock().clone(),
-            Some(shard) => match within_deadline(read(database, shard)).await {
+            Some(shard) => match within_deadline(read(services, shard)).await {
                 Ok(records) => {
                     if shard == ADMIN_SHARD {
                         self.last_read.lock().clone_from(&records);
@@ -224,7 +224,7 @@ impl Sessions {
     }
 
     /// Removes a ticket's record. Of several concurrent calls, only one returns `true`.
-    pub async fn remove(&self, database: &Database, ticket: &str) -> Outcome<bool> {
+    pub async fn remove(&self, services: &Services, ticket: &str) -> Outcome<bool> {
         let Some(shard) = shard_of(ticket) else { return Ok(false) };
         let id = tag(ticket, b"id");
         self.last_read.lock().retain(|record| record.id != id);
@@ -233,7 +233,7 @@ impl Sessions {
             records.remove(index);
             Some(())
         };
-        self.change(database, shard, remove).await
+        self.change(services, shard, remove).await
     }
 
     /// Removes the records that `ends` selects from this gateway's memory.
@@ -242,21 +242,21 @@ impl Sessions {
     }
 
     /// Removes the records that `ends` selects from the notes in which a record can have an anchor.
-    pub async fn remove_anchored(&self, database: &Database, ends: &(dyn Fn(&Record) -> bool + Sync)) -> Outcome<()> {
+    pub async fn remove_anchored(&self, services: &Services, ends: &(dyn Fn(&Record) -> bool + Sync)) -> Outcome<()> {
         let remove = |records: &mut Vec<Record>| {
             let count = records.len();
             records.retain(|record| !ends(record));
             if records.len() < count { Some(()) } else { None }
         };
         for shard in std::iter::once(ADMIN_SHARD).chain(PEOPLE_SHARDS) {
-            self.change(database, shard, remove).await?;
+            self.change(services, shard, remove).await?;
         }
         self.last_read.lock().retain(|record| !ends(record));
         Ok(())
     }
 
     /// Replaces a session's open bucket. A session that has ended stays so.
-    pub async fn set_opened(&self, database: &Database, ticket: &str, opened: Option<OpenBucket>) -> Outcome<()> {
+    pub async fn set_opened(&self, services: &Services, ticket: &str, opened: Option<OpenBucket>) -> Outcome<()> {
         let Some(shard) = shard_of(ticket) else { return Ok(()) };
         let id = tag(ticket, b"id");
         let edit = |records: &mut Vec<Record>| {
@@ -264,13 +264,13 @@ impl Sessions {
             record.opened.clone_from(&opened);
             Some(())
         };
-        self.change(database, shard, edit).await.map(drop)
+        self.change(services, shard, edit).await.map(drop)
     }
 
     /// Edits a shard atomically. Returns `false`, and saves nothing, if `edit` returns `None`.
     async fn change(
         &self,
-        database: &Database,
+        services: &Services,
         shard: u8,
         edit: impl Fn(&mut Vec<Record>) -> Option<()> + Sync,
     ) -> Outcome<bool> {
@@ -283,15 +283,15 @@ impl Sessions {
                 let mut records = records.unwrap_or_default();
                 edit(&mut records).map(|()| records)
             };
-            NOTE.of(shard).update(database.catalog.notes(), change).await.ok()
+            NOTE.of(shard).update(services.first.catalog.notes(), change).await.ok()
         })
         .await
     }
 }
 
-async fn read(database: &Database, shard: u8) -> Option<Vec<Record>> {
+async fn read(services: &Services, shard: u8) -> Option<Vec<Record>> {
     let _permit = READS.acquire().await.ok()?;
-    let (_, records) = NOTE.of(shard).load(database.catalog.notes()).await.ok()?;
+    let (_, records) = NOTE.of(shard).load(services.first.catalog.notes()).await.ok()?;
     Some(records.unwrap_or_default())
 }
 

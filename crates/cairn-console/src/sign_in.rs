@@ -61,7 +61,7 @@ impl Realm {
     /// The name has a part of the store's ID, because the consoles of several stores can share a host name.
     fn cookie(self, visit: &Visit) -> Outcome<String> {
         let prefix = if visit.client.is_secure { "__Host-" } else { "" };
-        let store = visit.database()?.backend.store().to_string();
+        let store = visit.services()?.first.backend.store().to_string();
         Ok(format!("{prefix}{CONSOLE_COOKIE}{}-{store:.8}", self.name()))
     }
 }
@@ -158,7 +158,7 @@ pub async fn start_session(visit: &Visit, owner: Owner) -> Outcome {
     let identity = visit.console.identity(owner).await?.ok_or_else(changed)?;
     for realm in identity.realms() {
         if let Some(earlier) = ticket(visit, realm)? {
-            visit.console.sessions.remove(visit.database()?, earlier).await?;
+            visit.console.sessions.remove(visit.services()?, earlier).await?;
         }
     }
     open_session(visit, identity).await
@@ -166,9 +166,9 @@ pub async fn start_session(visit: &Visit, owner: Owner) -> Outcome {
 
 async fn open_session(visit: &Visit, identity: Identity) -> Outcome {
     let console = &visit.console;
-    let database = visit.database()?;
+    let services = visit.services()?;
     let realms = identity.realms();
-    let proof = sessions::secret(&*database.random);
+    let proof = sessions::secret(&*services.random);
     let turn = identity.page_turn(visit).await?;
     let ticket = turn.run(Box::pin(console.store_record(&identity, Some(&proof)))).await?;
     let names: Vec<_> = realms.iter().map(|realm| realm.name()).collect();
@@ -182,7 +182,7 @@ pub async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
     // A person's ticket is in both cookies.
     let holds_it = |other: &Realm| ticket(visit, *other).is_ok_and(|found| found == own);
     let realms: Vec<_> = [Realm::Key, Realm::Admin].into_iter().filter(holds_it).collect();
-    let removed = visit.console.sessions.remove(visit.database()?, own.unwrap_or_default()).await;
+    let removed = visit.console.sessions.remove(visit.services()?, own.unwrap_or_default()).await;
     let message = match removed {
         Ok(_) => "Signed out.",
         Err(_) => {
@@ -218,7 +218,7 @@ pub async fn identify_other(visit: &Visit, realm: Realm, own: &Identity, allows_
 
 async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: bool) -> Outcome<Option<Identity>> {
     let Some(ticket) = ticket(visit, realm)? else { return Ok(None) };
-    let record = visit.console.sessions.find(visit.database()?, ticket, visit.console.now(), allows_stale).await?;
+    let record = visit.console.sessions.find(visit.services()?, ticket, visit.console.now(), allows_stale).await?;
     let proof = visit.header(proof_header).unwrap_or_default();
     let Some(record) = record else { return Ok(None) };
     let is_valid = !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
@@ -241,7 +241,7 @@ async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: b
 /// Whether the session is a person's, and their stored record has ended it. With `allows_stale`, a failed lookup ends nothing.
 async fn has_person_ended(visit: &Visit, identity: &Identity, allows_stale: bool) -> Outcome<bool> {
     let Owner::Person(person) = &identity.owner else { return Ok(false) };
-    let lookup = visit.database()?.directory.person(identity.key.as_ref().map(|key| key.tenant), &person.id);
+    let lookup = visit.services()?.directory.person(identity.key.as_ref().map(|key| key.tenant), &person.id);
     let stored = if allows_stale {
         match tokio::time::timeout(STALE_AFTER, lookup).await {
             Ok(Ok(stored)) => stored,
@@ -259,11 +259,11 @@ pub async fn attach_key(visit: &Visit, tenant: &str, bucket: &str, id: String) -
     let key = visit.console.find_key(&id).await?.ok_or_else(|| Problem::unavailable("The new key has ended. Try again."))?;
     let credential = sessions::tag(ticket, &credential_of(&key));
     let opened = OpenBucket { tenant: tenant.to_owned(), bucket: bucket.to_owned(), key: id, credential };
-    visit.console.sessions.set_opened(visit.database()?, ticket, Some(opened)).await
+    visit.console.sessions.set_opened(visit.services()?, ticket, Some(opened)).await
 }
 
 pub async fn detach_key(visit: &Visit) -> Outcome<()> {
-    visit.console.sessions.set_opened(visit.database()?, ticket(visit, Realm::Admin)?.unwrap_or_default(), None).await
+    visit.console.sessions.set_opened(visit.services()?, ticket(visit, Realm::Admin)?.unwrap_or_default(), None).await
 }
 
 /// The key of the session's open bucket, unless it has ended.
@@ -323,13 +323,13 @@ async fn by_token(visit: &Visit) -> Outcome<Identity> {
 
 async fn by_link(visit: &Visit) -> Outcome<Identity> {
     let console = &visit.console;
-    let database = visit.database()?;
+    let services = visit.services()?;
     let ticket = visit.fields.required("link")?;
-    if let Some(record) = console.sessions.find(database, ticket, console.now(), false).await?.filter(Record::is_link)
+    if let Some(record) = console.sessions.find(services, ticket, console.now(), false).await?.filter(Record::is_link)
         && console.trusts(&record, sessions::is_in_catalog(ticket)).await?
         && let Some(identity) = console.identity(record.owner.clone()).await?
         && record.has_credential(ticket, &identity.credential)
-        && console.sessions.remove(database, ticket).await?
+        && console.sessions.remove(services, ticket).await?
     {
         // Only the link's record knows the CA and the expiry of a certificate, or the token that requested a tenant's link.
         return Ok(if record.basis.anchor.is_some() { Identity { basis: record.basis, ..identity } } else { identity });
@@ -392,11 +392,10 @@ impl Console {
             }
             Owner::Caller(name) => {
                 let Some(name) = cairn_admin_api::tokens::tenant_of(name) else { return Ok(Some(Identity::without_key(owner))) };
-                let Some(tenant) = self.settings.admin.database()?.directory.tenant_by_name(&name).await? else {
+                let Some(tenant) = self.settings.admin.services()?.directory.tenant_by_name(&name).await? else {
                     return Ok(None);
                 };
-                // The credential distinguishes the tenant from a later one of the same name. Earlier releases expect no
-                // credential, and therefore refuse the session.
+                // The credential distinguishes the tenant from a later one of the same name.
                 let credential = format!("tenant {} {}", tenant.id.0, tenant.created_ms).into_bytes();
                 let basis = Basis { tenant: Some(name), ..Basis::default() };
                 Ok(Some(Identity { credential, basis, ..Identity::without_key(owner) }))
@@ -420,7 +419,7 @@ impl Console {
     async fn store_record(&self, identity: &Identity, proof: Option<&str>) -> Outcome<String> {
         self.prepare_anchor(identity.basis.anchor.as_deref()).await?;
         let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof, basis: &identity.basis };
-        self.sessions.create(self.settings.admin.database()?, new, self.now()).await
+        self.sessions.create(self.settings.admin.services()?, new, self.now()).await
     }
 
     /// The identity of the administrator who requests a link.

@@ -17,10 +17,7 @@ use crate::sessions::{Owner, Record, TENANT_LINK};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time by which an unavailable catalog delays the gateway's shutdown.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Replaces the anchor of a person's record from release 0.6.0, which stores no anchors.
-const ANY_PROVIDER: &str = "provider";
-/// Replaces a missing anchor that cannot be inferred, and is never accepted. This applies to a certificate's session from
-/// release 0.6.0, and to a tenant's link that has lost its anchor.
+/// Replaces an anchor that a record lacks, and is never accepted.
 const UNKNOWN: &str = "unknown";
 
 type Anchors = BTreeSet<String>;
@@ -34,11 +31,6 @@ pub fn token_anchor(name: &str, hash: &[u8]) -> String {
     anchor("token", &[name.as_bytes(), hash].concat())
 }
 
-/// Replaces the anchor of a token's record from release 0.6.0. It matches any token with this name.
-fn any_token_anchor(name: &str) -> String {
-    anchor("name", name.as_bytes())
-}
-
 pub fn ca_anchor(fingerprint: &str) -> String {
     anchor("ca", fingerprint.as_bytes())
 }
@@ -50,8 +42,7 @@ pub fn provider_anchor(issuer: &str, client_id: &str) -> String {
 /// The record's stored anchor, or else a stand-in. `None` for the session of a key, and for a session from the admin socket.
 fn anchor_of(record: &Record) -> Option<String> {
     record.basis.anchor.clone().or_else(|| match &record.owner {
-        Owner::Token(name) => Some(any_token_anchor(name)),
-        Owner::Person(_) => Some(ANY_PROVIDER.to_owned()),
+        Owner::Token(_) | Owner::Person(_) => Some(UNKNOWN.to_owned()),
         Owner::Caller(name) if !name.trim_start_matches(TENANT_LINK).starts_with("uid ") => Some(UNKNOWN.to_owned()),
         Owner::Caller(_) | Owner::Key(_) => None,
     })
@@ -149,7 +140,6 @@ impl Console {
             {
                 for (name, hash) in tokens.hashes() {
                     anchors.insert(token_anchor(name, &hash));
-                    anchors.insert(any_token_anchor(name));
                 }
             }
             if let Some(cas) = cas {
@@ -162,7 +152,6 @@ impl Console {
         let mut current = tokio::task::spawn_blocking(read).await.map_err(Problem::internal)?;
         if let Some(sso) = &self.settings.sso {
             current.insert(sso.anchor());
-            current.insert(ANY_PROVIDER.to_owned());
         }
         if let Some(before) = known.replace(current.clone()) {
             self.trust.withdrawn.lock().anchors.extend(before.difference(&current).cloned());
@@ -180,7 +169,7 @@ impl Console {
             return Ok(());
         }
         let ends = |record: &Record| anchor_of(record).is_some_and(|anchor| withdrawn.contains(&anchor));
-        self.sessions.remove_anchored(self.settings.admin.database()?, &ends).await?;
+        self.sessions.remove_anchored(self.settings.admin.services()?, &ends).await?;
         let mut pending = self.trust.withdrawn.lock();
         pending.anchors.retain(|anchor| !withdrawn.anchors.contains(anchor));
         pending.all_but = None;
@@ -192,13 +181,12 @@ impl Console {
 mod tests {
     use super::*;
 
-    /// K4, U1.
+    /// K4.
     #[test]
-    fn a_record_of_an_earlier_release_ends_with_its_token_and_never_vouches_for_a_certificate() {
-        let at_start = Withdrawn { all_but: Some([any_token_anchor("kept")].into()), ..Withdrawn::default() };
+    fn a_record_without_an_anchor_ends_unless_it_comes_from_a_key_or_the_socket() {
+        let at_start = Withdrawn { all_but: Some([token_anchor("kept", b"hash")].into()), ..Withdrawn::default() };
         for (owner, ends) in [
-            (r#"{"Token":"kept"}"#, false),
-            (r#"{"Token":"removed"}"#, true),
+            (r#"{"Token":"kept"}"#, true),
             (r#"{"Caller":"certificate c0ffee"}"#, true),
             (r#"{"Caller":"uid 0"}"#, false),
             (r#"{"Caller":"link of token kept@acme"}"#, true),

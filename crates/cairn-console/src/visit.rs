@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::Database;
+use cairn_admin_server::Services;
 use cairn_s3::text::percent;
 use cairn_s3::{Client, TlsSession};
 use http::request::Parts;
@@ -29,8 +29,8 @@ pub struct Visit {
 }
 
 impl Visit {
-    pub fn database(&self) -> Outcome<&Database> {
-        Ok(self.console.settings.admin.database()?)
+    pub fn services(&self) -> Outcome<&Services> {
+        Ok(self.console.settings.admin.services()?)
     }
 
     pub fn is_get(&self) -> bool {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::{Admin, Database, Endpoints, Listeners, PublicUrl};
+use cairn_admin_server::{Admin, Endpoints, Listeners, PublicUrl};
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
@@ -25,7 +25,7 @@ use crate::admin::{load_target, network};
 use crate::banner::Banner;
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, DataDirectory};
-use crate::databases::Services;
+use crate::databases;
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
@@ -38,7 +38,7 @@ use crate::minio;
 use crate::open_files;
 use crate::placement::PlacementCheck;
 use crate::root_key;
-use crate::tls::{Certificates, Files, Purpose, Tls};
+use crate::tls::{Certificates, Files, Purpose, Reloadable, Tls};
 
 /// Serves until SIGINT or SIGTERM.
 pub(crate) fn run(options: ServeOptions, manifests: Option<Startup>) -> Result<(), ServeError> {
@@ -61,7 +61,8 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     minio::warn_of_variables(&options);
     minio::check_directories(&environment, &options).await?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
-    let foundation = Foundation::of(&data.path, &options, Budget::of_process())?;
+    let mut foundation = Foundation::of(&data.path, &options, Budget::of_process())?;
+    let mut certificates = crate::tls::zones::follow(&mut foundation, &options.file_zones)?;
     let zones = foundation.zones();
     let preference = data_directory::preference(zones.each_ref().map(|(name, _)| name), options.own_zone.as_ref());
     let preference = preference.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("own_zone"))))?;
@@ -85,7 +86,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation, placement.clone()));
     admin.set_log_check(logging::warning);
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
-    let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
+    certificates.extend(tls.iter().chain(&admin_certificates).map(|listener| listener.clone() as Arc<dyn Reloadable>));
     let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
     let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
     let admin_listener = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
@@ -113,15 +114,15 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         config.lifecycle.is_held = manifests.as_ref().map_or_default(Startup::lifecycle_hold);
         let store = open_store(&environment, &engines, &keys, &config, options.encrypt_new_store).await?;
         let root = Box::pin(root.apply(&environment, &store, &engines.catalog())).await?;
-        let services = Services::start(&environment, &engines, &store, &keys, &config, &options);
-        services.databases.follow().await;
+        let services = databases::start(&environment, &engines, &store, &keys, &config, &options, endpoints);
+        services.stores.follow().await;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
         services.history.register().await;
         if let Err(error) = store.start_sign_on_period(environment.clock.wall_time()).await {
             tracing::warn!(%error, "cannot set the expiry of people's keys; the next sign-on or start sets it");
         }
         if options.deliver_changes && !options.test_backup {
-            services.start_delivery(&options.region);
+            services.imports.remotes().start_delivery(&options.region);
         }
         Ok((services, store, root, lacks_key_backup))
     };
@@ -137,11 +138,10 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     if let Some(root) = &root.key {
         admin.set_root_key(root.credentials.clone());
     }
-    let default_object_ownership = options.default_object_ownership.into();
     engines.serve(&store);
     let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);
     admin.set_creating_buckets(manifests.is_some());
-    admin.opened(Database { endpoints, default_object_ownership, ..services.admin_view(&environment, &engines) });
+    let services = admin.opened(services);
     let limits = s3_limits(&options, open_files_max);
     let drain_max = limits.shutdown_timeout;
     let config = Config {
@@ -153,7 +153,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         trusted_proxies: options.trusted_proxies.clone(),
         sees_only_proxies: sees_only_proxies(&options),
         oidc_issuers,
-        default_object_ownership,
+        default_object_ownership: services.default_object_ownership,
         views: store.config().views.clone(),
         limits,
     };
@@ -414,7 +414,7 @@ struct Telemetry {
 }
 
 impl Telemetry {
-    fn start(admin: &Arc<Admin>, certificates: &[Arc<Certificates>], listener: Option<TcpListener>) -> Self {
+    fn start(admin: &Arc<Admin>, certificates: &[Arc<dyn Reloadable>], listener: Option<TcpListener>) -> Self {
         let stop = watch::Sender::new(false);
         let metrics = Metrics::new(admin.clone(), certificates.to_vec());
         let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());

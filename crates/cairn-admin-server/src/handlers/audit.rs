@@ -16,7 +16,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_with_settings, wall_time};
 use crate::routes::Routes;
 use crate::views::iso8601;
-use crate::{Admin, Database, outage};
+use crate::{Admin, Services, outage};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit, endpoints};
 
 /// The longest wait before findings are rechecked.
@@ -27,33 +27,33 @@ const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::StartAudit(body)| start(&context.admin, context.database()?, &body).await)
-        .on(async |context, endpoints::GetAudit()| get(&context.admin, context.database()?).await)
-        .on(async |context, endpoints::StopAudit()| stop(&context.admin, context.database()?).await)
+        .on(async |context, endpoints::StartAudit(body)| start(&context.admin, context.services()?, &body).await)
+        .on(async |context, endpoints::GetAudit()| get(&context.admin, context.services()?).await)
+        .on(async |context, endpoints::StopAudit()| stop(&context.admin, context.services()?).await)
 }
 
-pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
-    let config = options(first, request).await?;
+pub async fn start(admin: &Admin, services: &Services, request: &NewAudit) -> ApiResult<api::Audit> {
+    let config = options(services, request).await?;
     let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
-    let (previous, _) = reports(first).await?;
+    let (previous, _) = reports(services).await?;
     if previous.iter().any(|report| report.end.is_none()) {
         return Err(running());
     }
     if config.bucket.is_none() {
         // Reconciling the bucket names finds the unreachable buckets, which the report lists.
-        Box::pin(first.stores.reconcile()).await?;
+        Box::pin(services.stores.reconcile()).await?;
     }
     let date = wall_time();
-    for database in first.databases() {
+    for database in services.databases() {
         if !database.audits.start(config.clone(), date).await? {
             return Err(running());
         }
     }
-    get(admin, first).await
+    get(admin, services).await
 }
 
 /// Validates a request, and returns the options for the audit of each catalog database.
-async fn options(first: &Database, request: &NewAudit) -> ApiResult<AuditOptions> {
+async fn options(services: &Services, request: &NewAudit) -> ApiResult<AuditOptions> {
     let mut config = AuditOptions::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
@@ -73,14 +73,14 @@ async fn options(first: &Database, request: &NewAudit) -> ApiResult<AuditOptions
     match (&request.bucket, request.tenant.as_deref()) {
         // The audit starts in every database, but only the database that holds the bucket has anything to verify.
         (Some(name), tenant) => {
-            let tenant = find_tenant(&first.store, tenant).await?;
-            let bucket = find_with_settings(first, &tenant, name).await?;
+            let tenant = find_tenant(&services.first.store, tenant).await?;
+            let bucket = find_with_settings(services, &tenant, name).await?;
             config.bucket = Some(AuditedBucket { id: bucket.id, tenant: tenant.name.to_string(), name: bucket.name.to_string() });
         }
         (None, Some(_)) => return Err(ApiError::invalid("an audit cannot be limited to a tenant; name one of its buckets too")),
         (None, None) => {
             // The databases are audited at the same time, so they share the rate limit.
-            let database_count = 1 + first.additional.len() as u64;
+            let database_count = 1 + services.additional.len() as u64;
             config.bytes_per_second = (config.bytes_per_second / database_count).max(1);
         }
     }
@@ -88,15 +88,15 @@ async fn options(first: &Database, request: &NewAudit) -> ApiResult<AuditOptions
 }
 
 /// The reports of the catalog databases that have one, and the databases that are unavailable.
-async fn reports(first: &Database) -> ApiResult<(Vec<AuditReport>, Vec<usize>)> {
-    let reads: Vec<_> = first.databases().map(|database| database.audits.report()).collect();
-    let (known, unavailable) = outage::read_each(first, reads).await?;
+async fn reports(services: &Services) -> ApiResult<(Vec<AuditReport>, Vec<usize>)> {
+    let reads: Vec<_> = services.databases().map(|database| database.audits.report()).collect();
+    let (known, unavailable) = outage::read_each(services, reads).await?;
     Ok((known.into_iter().filter_map(|(_, report)| report).collect(), unavailable))
 }
 
 /// A sentence for each bucket that no client can reach. The report must stay readable while the catalog is unavailable.
-async fn unreachable_findings(first: &Database) -> Vec<String> {
-    match tokio::time::timeout(NAMES_TIMEOUT, Box::pin(super::clusters::unreachable_buckets(first))).await {
+async fn unreachable_findings(services: &Services) -> Vec<String> {
+    match tokio::time::timeout(NAMES_TIMEOUT, Box::pin(super::clusters::unreachable_buckets(services))).await {
         Ok(Ok(buckets)) => buckets.iter().map(api::UnreachableBucket::finding).collect(),
         _ => {
             vec!["It is unknown whether clients can reach every bucket, because catalog database 0 does not respond.".to_owned()]
@@ -104,10 +104,10 @@ async fn unreachable_findings(first: &Database) -> Vec<String> {
     }
 }
 
-pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
+pub async fn get(admin: &Admin, services: &Services) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin data-audit start`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
-    let (mut reports, unavailable) = reports(database).await?;
+    let (mut reports, unavailable) = reports(services).await?;
     // Keep only the reports of the latest audit, which all have the same start time. A database has no such report if it was
     // added later, or if the audit failed to start in it.
     let latest = reports.iter().max_by_key(|report| {
@@ -123,25 +123,25 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     }
     if let Some(outage) = api::describe_outage(&unavailable) {
         mark_incomplete(&mut all, outage);
-    } else if all.state == AuditState::Done && reports.len() < database.databases().count() {
+    } else if all.state == AuditState::Done && reports.len() < services.databases().count() {
         mark_incomplete(&mut all, "it did not cover every catalog database. Run it again".to_owned());
     }
     all.unavailable_databases = unavailable;
     if all.bucket.is_none() {
-        let findings = unreachable_findings(database).await;
+        let findings = unreachable_findings(services).await;
         all.whole &= findings.is_empty();
         all.findings.extend(findings);
     }
     let is_running = reports.iter().any(|report| report.end.is_none());
-    all.paused = is_running && is_job_paused(database);
+    all.paused = is_running && is_job_paused(services);
     let listed: Vec<_> = reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX).collect();
-    all.damaged_objects = damaged_objects(database, listed).await;
+    all.damaged_objects = damaged_objects(services, listed).await;
     all.damaged_objects_truncated |= all.damaged_object_count > all.damaged_objects.len() as u64;
     Ok(all)
 }
 
-fn is_job_paused(database: &Database) -> bool {
-    database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused)
+fn is_job_paused(services: &Services) -> bool {
+    services.first.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused)
 }
 
 /// An audit that lacks a catalog database cannot show that the data is intact. If it is done, it counts as failed.
@@ -157,8 +157,8 @@ fn mark_incomplete(audit: &mut api::Audit, reason: String) {
 }
 
 /// Adds the names of the tenants, and sorts the versions.
-async fn damaged_objects(database: &Database, listed: Vec<DamagedVersion>) -> Vec<api::DamagedObject> {
-    let tenants = TenantNames::read(&database.store, listed.iter().map(|damaged| TenantId(damaged.tenant)));
+async fn damaged_objects(services: &Services, listed: Vec<DamagedVersion>) -> Vec<api::DamagedObject> {
+    let tenants = TenantNames::read(&services.first.store, listed.iter().map(|damaged| TenantId(damaged.tenant)));
     // The report must stay readable while the catalog is unavailable.
     let tenants = match tokio::time::timeout(NAMES_TIMEOUT, tenants).await {
         Ok(Ok(names)) => names,
@@ -191,7 +191,9 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     if let Some(bucket) = &mut all.bucket {
         bucket.intact &= additional.bucket.is_some_and(|other| other.intact);
     }
-    all.contents = all.contents.zip(additional.contents).map(|(one, other)| api::AuditedContents {
+    let one = all.contents;
+    let other = additional.contents;
+    all.contents = api::AuditedContents {
         verified: one.verified + other.verified,
         wrong: one.wrong + other.wrong,
         unchecked: api::UncheckedVersions {
@@ -202,7 +204,7 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
         },
         replaced_copies: one.replaced_copies + other.replaced_copies,
         differing_chunks: one.differing_chunks + other.differing_chunks,
-    });
+    };
     all.objects.buckets += additional.objects.buckets;
     all.objects.versions += additional.objects.versions;
     all.objects.bytes += additional.objects.bytes;
@@ -229,9 +231,9 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     }
 }
 
-pub async fn stop(admin: &Admin, first: &Database) -> ApiResult<api::Audit> {
-    try_join_all(first.databases().map(|database| database.audits.stop())).await?;
-    get(admin, first).await
+pub async fn stop(admin: &Admin, services: &Services) -> ApiResult<api::Audit> {
+    try_join_all(services.databases().map(|database| database.audits.stop())).await?;
+    get(admin, services).await
 }
 
 fn contents(found: &ContentFindings) -> api::AuditedContents {
@@ -294,7 +296,7 @@ fn report_view(report: &AuditReport, names: &[String]) -> api::Audit {
             name,
             intact: report.is_intact(),
         }),
-        contents: report.contents.as_ref().map(contents),
+        contents: contents(&report.contents),
         objects: api::AuditedObjects {
             buckets: objects.buckets,
             versions: objects.versions,

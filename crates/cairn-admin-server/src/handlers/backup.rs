@@ -35,8 +35,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
-    let database = admin.database()?;
-    let Mode::Directories(log) = &database.backend.form else {
+    let services = admin.services()?;
+    let Mode::Directories(log) = &services.first.backend.form else {
         return Err(ApiError::invalid(
             "this store is clustered, and only an embedded store can be backed up this way. Back up PostgreSQL and the master key \
              file instead (docs/operations/clustered-backup.md).",
@@ -62,7 +62,7 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     run.takes_over = request.take_over;
     let run = Arc::new(run);
     admin.backups.set_latest(run.clone(), request.directory);
-    let store = database.store.clone();
+    let store = services.first.store.clone();
     let log = log.clone();
     let backup = run.clone();
     // The backup's disk may hang, so only the worker thread that runs this task accesses it, even to check the location.
@@ -94,21 +94,21 @@ fn check_location(path: &Path, own: &[PathBuf]) -> Result<(), String> {
 }
 
 async fn export(admin: &Admin) -> ApiResult<ExportedMasterKeys> {
-    let database = admin.database()?;
+    let services = admin.services()?;
     let unverified = super::vault::verify(admin).await?;
-    if database.backend.key_shares.is_none() {
+    if services.first.backend.key_shares.is_none() {
         return Err(ApiError::invalid(
             "the master keys of a clustered store are in its --master-key-file. Copy that file instead.",
         ));
     }
     // A wrapped key stays wrapped, so that an export cannot bypass Vault (K1).
     let exported = |key: &MasterKey| {
-        let text = database.backend.file_keys.ciphertext(key.id()).map_or_else(|| hex::encode(key.expose()), str::to_owned);
+        let text = services.first.backend.file_keys.ciphertext(key.id()).map_or_else(|| hex::encode(key.expose()), str::to_owned);
         ExportedMasterKey { id: key.id().to_string(), key: Secret(text) }
     };
     Ok(ExportedMasterKeys {
-        store: database.backend.store().to_string(),
-        keys: database.store.key_ring().keys().map(exported).collect(),
+        store: services.first.backend.store().to_string(),
+        keys: services.first.store.key_ring().keys().map(exported).collect(),
         unverified,
     })
 }

@@ -9,7 +9,7 @@ use cairn_types::records::{ImportRecord, ReplicationRecord};
 use cairn_types::{AccountId, BucketId, BucketName, TenantId};
 
 use super::{bucket_config, bucket_policy, limits};
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_with_settings, parse_new_name};
 use crate::request::RequestContext;
@@ -19,7 +19,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CheckBucketSettings(name, query, body)| {
         check_distinct(&body)?;
         if body.only_compares {
-            return Box::pin(compare(context.database()?, query.tenant.as_deref(), &name, &body)).await;
+            return Box::pin(compare(context.services()?, query.tenant.as_deref(), &name, &body)).await;
         }
         Box::pin(check(&context, query.tenant.as_deref(), &name, &body)).await.map(|()| SettingsCheck::default())
     })
@@ -37,11 +37,11 @@ fn check_distinct(planned: &PlannedSettings) -> ApiResult<()> {
     Ok(())
 }
 
-async fn compare(database: &Database, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<SettingsCheck> {
-    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
+async fn compare(services: &Services, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<SettingsCheck> {
+    let bucket = find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await?;
     let mut differing = Vec::new();
     for (kind, document) in &planned.documents {
-        if bucket_config::differs(database, &bucket, kind, document.as_deref()).await? {
+        if bucket_config::differs(services, &bucket, kind, document.as_deref()).await? {
             differing.push(kind.clone());
         }
     }
@@ -49,8 +49,8 @@ async fn compare(database: &Database, tenant: Option<&str>, name: &str, planned:
 }
 
 async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<()> {
-    let database = context.database()?;
-    let tenant = find_tenant(&database.store, tenant).await?;
+    let services = context.services()?;
+    let tenant = find_tenant(&services.first.store, tenant).await?;
     if context.caller.is_confined() {
         if planned.quota.is_some() || planned.rate.is_some() {
             let message = "only a store administrator can set a quota or a rate limit. Nothing was changed.";
@@ -60,12 +60,12 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
         // change.
         let may_only_reduce = planned.versioning.is_none()
             && planned.documents.iter().all(|(kind, document)| document.is_none() || bucket_policy::is_kind(kind));
-        database.metering.check_suspension(tenant.id, !may_only_reduce).await?;
+        services.metering.check_suspension(tenant.id, !may_only_reduce).await?;
     }
     let mut bucket = if planned.is_new {
         empty_bucket(tenant.id, parse_new_name(name)?)
     } else {
-        find_with_settings(database, &tenant, name).await?
+        find_with_settings(services, &tenant, name).await?
     };
     let mut changes = Vec::new();
     if let Some(rate) = planned.rate {
@@ -74,17 +74,17 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
     for (kind, document) in &planned.documents {
         bucket_config::check_kind(&context.caller, kind)?;
         changes.push(if bucket_policy::is_kind(kind) {
-            bucket_policy::change_to(database, &tenant, &bucket, kind, document.as_deref()).await?
+            bucket_policy::change_to(services, &tenant, &bucket, kind, document.as_deref()).await?
         } else {
-            bucket_config::change_to(database, bucket_config::kind_named(kind)?, &bucket, document.as_deref()).await?
+            bucket_config::change_to(services, bucket_config::kind_named(kind)?, &bucket, document.as_deref()).await?
         });
     }
-    let format = database.store.format_status().await?.format;
+    let format = services.first.store.format_status().await?.format;
     for change in changes {
         if change.value.is_some() && change.kind.since > format {
             return Err(StoreError::UpgradeRequired(change.kind).into());
         }
-        database.imports.remotes().check_config(&bucket, &change).await?;
+        services.imports.remotes().check_config(&bucket, &change).await?;
         bucket.config.apply(change);
     }
     let is_versioned = planned.versioning.unwrap_or(bucket.versioning == Versioning::Enabled);

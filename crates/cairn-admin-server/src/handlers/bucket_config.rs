@@ -13,7 +13,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
 use crate::routes::Routes;
-use crate::{Database, outage};
+use crate::{Services, outage};
 
 /// A variant of the kind `lifecycle` that sets only the rules, and keeps the bucket's minimum object size for transitions. S3
 /// sends that size in a header, not in the document.
@@ -22,10 +22,10 @@ const LIFECYCLE_RULES: &str = "lifecycle-rules";
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on_read(async |context, endpoints::GetBucketConfig(name, kind, query)| {
-            get(context.database()?, query.tenant.as_deref(), &name, &kind).await
+            get(context.services()?, query.tenant.as_deref(), &name, &kind).await
         })
         .on(async |context, endpoints::ExportBucketConfig(name, kind, query)| {
-            export(context.database()?, query.tenant.as_deref(), &name, &kind).await
+            export(context.services()?, query.tenant.as_deref(), &name, &kind).await
         })
         .on(async |context, endpoints::SetBucketConfig(name, kind, query, body)| {
             check_kind(&context.caller, &kind)?;
@@ -50,27 +50,27 @@ pub(super) fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
     Ok(())
 }
 
-pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
+pub async fn get(services: &Services, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
     if bucket_policy::is_kind(kind) {
-        let tenant = find_tenant(&database.store, tenant).await?;
-        let bucket = find_with_settings(database, &tenant, name).await?;
+        let tenant = find_tenant(&services.first.store, tenant).await?;
+        let bucket = find_with_settings(services, &tenant, name).await?;
         return bucket_policy::view(&bucket);
     }
-    let (kind, bucket) = find(database, tenant, name, kind).await?;
-    Ok(BucketConfigDocument { document: read(database, kind, &bucket).await?, warnings: kind.warnings(&bucket.config) })
+    let (kind, bucket) = find(services, tenant, name, kind).await?;
+    Ok(BucketConfigDocument { document: read(services, kind, &bucket).await?, warnings: kind.warnings(&bucket.config) })
 }
 
-async fn export(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
+async fn export(services: &Services, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
     if bucket_policy::is_kind(kind) {
-        return get(database, tenant, name, kind).await;
+        return get(services, tenant, name, kind).await;
     }
-    let (kind, bucket) = find(database, tenant, name, kind).await?;
+    let (kind, bucket) = find(services, tenant, name, kind).await?;
     let json = kind.export(&bucket).map_err(|_| unreadable(kind))?;
     Ok(BucketConfigDocument { document: json.map(|json| format!("{json:#}")), warnings: kind.warnings(&bucket.config) })
 }
 
 /// Whether storing `document` would change the bucket. `None` stands for deleting the configuration.
-pub(super) async fn differs(database: &Database, bucket: &Bucket, kind: &str, document: Option<&str>) -> ApiResult<bool> {
+pub(super) async fn differs(services: &Services, bucket: &Bucket, kind: &str, document: Option<&str>) -> ApiResult<bool> {
     if bucket_policy::is_kind(kind) {
         let wanted = document.map(|document| bucket_policy::parse(bucket, document)).transpose()?;
         let stored = bucket_policy::view(bucket)?.document;
@@ -78,16 +78,16 @@ pub(super) async fn differs(database: &Database, bucket: &Bucket, kind: &str, do
     }
     let kind = kind_named(kind)?;
     let mut changed = bucket.clone();
-    changed.config.apply(change_to(database, kind, bucket, document).await?);
-    Ok(text(kind, &changed)? != read(database, kind, bucket).await?)
+    changed.config.apply(change_to(services, kind, bucket, document).await?);
+    Ok(text(kind, &changed)? != read(services, kind, bucket).await?)
 }
 
-async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
+async fn read(services: &Services, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
     let Some(mut document) = text(kind, bucket)? else { return Ok(None) };
     if kind.name == "logging"
         && let Ok(Some(LoggingRecord { target_id, .. })) = bucket.config.get()
     {
-        let target = outage::read(database, target_id.database(), database.objects.bucket_by_id(*target_id)).await?;
+        let target = outage::read(services, target_id.database(), services.objects.bucket_by_id(*target_id)).await?;
         // `None` means that the target's database is unavailable, and `Some(None)` that the database has no such bucket.
         let is_deleted = matches!(target, Some(None));
         if is_deleted {
@@ -99,11 +99,11 @@ async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> Ap
 }
 
 /// Binds a change of the logging configuration to its target. Any other change stays as it is.
-async fn bind(database: &Database, bucket: &Bucket, change: BucketConfigChange) -> ApiResult<BucketConfigChange> {
+async fn bind(services: &Services, bucket: &Bucket, change: BucketConfigChange) -> ApiResult<BucketConfigChange> {
     let mut changed = BucketConfig::default();
     changed.apply(change.clone());
     let Ok(Some(record)) = changed.get::<LoggingRecord>() else { return Ok(change) };
-    let Some(target) = database.objects.bucket(bucket.tenant, record.target.as_str()).await? else {
+    let Some(target) = services.objects.bucket(bucket.tenant, record.target.as_str()).await? else {
         return Err(ApiError::not_found(format!("the target bucket {} does not exist. Nothing was changed.", record.target)));
     };
     let record = with_logging_target(record.clone(), bucket, Some(&target)).map_err(|error| rejected("logging", &error))?;
@@ -121,14 +121,14 @@ async fn set(
     if bucket_policy::is_kind(kind) {
         return Box::pin(bucket_policy::set(context, tenant, name, kind, document)).await;
     }
-    let database = context.database()?;
+    let services = context.services()?;
     let sets_only_rules = kind == LIFECYCLE_RULES;
-    let (kind, bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
+    let (kind, bucket) = find(services, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
     let revision = |current: Bucket| async move {
-        Ok(BucketConfigDocument { document: read(database, kind, &current).await?, warnings: Vec::new() }.revision())
+        Ok(BucketConfigDocument { document: read(services, kind, &current).await?, warnings: Vec::new() }.revision())
     };
     let derive = |current: Bucket| async move {
-        let change = change_to(database, kind, &current, document).await?;
+        let change = change_to(services, kind, &current, document).await?;
         let change = if sets_only_rules { with_minimum_size_of(&current, change) } else { change };
         // Without an `OwnershipRecord`, ACLs are disabled and the S3 API reports the bucket's `ObjectOwnership` setting. Deleting
         // the record must therefore reset that setting, so that it does not claim that ACLs are enabled.
@@ -145,14 +145,14 @@ async fn set(
 
 /// Validates a document, and returns the change that stores it. Without a document, the change is a deletion.
 pub(super) async fn change_to(
-    database: &Database,
+    services: &Services,
     kind: &ConfigDocument,
     bucket: &Bucket,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigChange> {
     let Some(document) = document else { return Ok((kind.delete)()) };
     let change = kind.import(bucket, document).map_err(|error| rejected(kind.name, &error))?;
-    bind(database, bucket, change).await
+    bind(services, bucket, change).await
 }
 
 /// Makes a change of the lifecycle rules keep the bucket's current minimum object size for transitions.
@@ -165,10 +165,10 @@ fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketCo
     BucketConfigChange::put(&LifecycleRecord { rules: new.rules.clone(), minimum_size_varies: old.minimum_size_varies })
 }
 
-async fn find(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
+async fn find(services: &Services, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
     let kind = kind_named(kind)?;
-    let tenant = find_tenant(&database.store, tenant).await?;
-    let bucket = find_with_settings(database, &tenant, name).await?;
+    let tenant = find_tenant(&services.first.store, tenant).await?;
+    let bucket = find_with_settings(services, &tenant, name).await?;
     Ok((kind, bucket))
 }
 

@@ -14,7 +14,7 @@ use super::public_access::check_not_blocked;
 use crate::error::ApiResult;
 use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
-use crate::{Database, bucket_update};
+use crate::{Services, bucket_update};
 
 const POLICY: &str = "policy";
 /// A variant of the kind `policy` that keeps the binding of the replaced policy, so each principal's name still means the same
@@ -52,7 +52,7 @@ pub(super) fn parse(bucket: &Bucket, document: &str) -> ApiResult<Parsed> {
 
 /// Validates a policy, and returns the change that stores it. Without a document, the change is a deletion.
 pub(super) async fn change_to(
-    database: &Database,
+    services: &Services,
     tenant: &Tenant,
     bucket: &Bucket,
     kind: &str,
@@ -61,10 +61,10 @@ pub(super) async fn change_to(
     let Some(document) = document else { return Ok(BucketConfigChange::delete::<PolicyRecord>()) };
     let Parsed { mut policy, text } = parse(bucket, document)?;
     if policy.is_public() {
-        check_not_blocked(database, tenant, bucket).await?;
+        check_not_blocked(services, tenant, bucket).await?;
     }
     if policy.needs_binding() {
-        policy = database.store.entities_of(tenant.id).bind(policy, &bucket.config, kind == STATEMENTS).await?;
+        policy = services.first.store.entities_of(tenant.id).bind(policy, &bucket.config, kind == STATEMENTS).await?;
     }
     Ok(policy.bucket_change(&text))
 }
@@ -77,15 +77,15 @@ pub(super) async fn set(
     kind: &str,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigDocument> {
-    let database = context.database()?;
-    let tenant = &find_tenant(&database.store, tenant).await?;
-    let bucket = find_with_settings(database, tenant, name).await?;
+    let services = context.services()?;
+    let tenant = &find_tenant(&services.first.store, tenant).await?;
+    let bucket = find_with_settings(services, tenant, name).await?;
     let revision = |current: Bucket| async move { Ok(view(&current)?.revision()) };
     let derive = |current: Bucket| async move {
-        Ok(vec![BucketSetting::Config(change_to(database, tenant, &current, kind, document).await?)])
+        Ok(vec![BucketSetting::Config(change_to(services, tenant, &current, kind, document).await?)])
     };
     let bucket = bucket_update::update(context, bucket, revision, derive).await?;
     // The change is committed, so a failed read must not report it as failed.
-    let warnings = database.policy_warnings(&bucket).await.unwrap_or_default();
+    let warnings = services.policy_warnings(&bucket).await.unwrap_or_default();
     Ok(BucketConfigDocument { warnings, ..view(&bucket)? })
 }

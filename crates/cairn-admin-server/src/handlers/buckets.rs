@@ -9,7 +9,7 @@ use cairn_store::administration as administered;
 use cairn_store::api::{
     self as stored, Author, BucketSetting, CreateBucket, ListBuckets, ObjectOwnership, StoreError, Tags, update_bucket,
 };
-use cairn_store::directory::{TenantNames, default_account, find_account, find_bucket, find_tenant, has_format_4};
+use cairn_store::directory::{TenantNames, default_account, find_account, find_bucket, find_tenant};
 use cairn_types::BucketId;
 use cairn_types::records::{
     LegalHold, LoggingRecord, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, UsageRecord, VersionRow, WebsiteRecord,
@@ -22,7 +22,7 @@ use crate::lookup::{
 use crate::request::RequestContext;
 use crate::routes::Routes;
 use crate::views::{iso8601, next_position, problem_of, rate_limit, usage_view};
-use crate::{Database, outage};
+use crate::{Services, outage};
 use cairn_admin_api::{
     Bucket, BucketFilter, BucketRemoval, BucketSearch, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock,
     Quota, Retained, RetentionMode, Revision, SetVersioning, Versioning, endpoints,
@@ -30,13 +30,13 @@ use cairn_admin_api::{
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListBuckets(query)| list(context.database()?, query).await)
+        .on(async |context, endpoints::ListBuckets(query)| list(context.services()?, query).await)
         .on_read(async |context, endpoints::GetBucket(name, query)| {
-            show(context.database()?, query.tenant.as_deref(), &name).await
+            show(context.services()?, query.tenant.as_deref(), &name).await
         })
-        .on(async |context, endpoints::CreateBucket(body)| create(&context.author, context.database()?, body, Vec::new()).await)
+        .on(async |context, endpoints::CreateBucket(body)| create(&context.author, context.services()?, body, Vec::new()).await)
         .on(async |context, endpoints::SetVersioning(name, query, body)| {
-            set_versioning(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
+            set_versioning(&context.author, context.services()?, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::SetQuota(name, query, body)| {
             set_quota(&context, query.tenant.as_deref(), &name, body).await
@@ -44,14 +44,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::SetObjectLock(name, query, body)| {
             set_object_lock(&context, query.tenant.as_deref(), &name, body).await
         })
-        .on(async |context, endpoints::ListLocks(name, query)| locks(context.database()?, &name, query).await)
+        .on(async |context, endpoints::ListLocks(name, query)| locks(context.services()?, &name, query).await)
         .on(async |context, endpoints::DeleteBucket(name, query)| {
-            delete(&context.author, context.database()?, &name, &query).await
+            delete(&context.author, context.services()?, &name, &query).await
         })
 }
 
-pub async fn list(database: &Database, BucketSearch { tenant, prefix, after, limit }: BucketSearch) -> ApiResult<List<Bucket>> {
-    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
+pub async fn list(services: &Services, BucketSearch { tenant, prefix, after, limit }: BucketSearch) -> ApiResult<List<Bucket>> {
+    let tenant = find_tenant(&services.first.store, tenant.as_deref()).await?;
     let request = ListBuckets {
         tenant: tenant.id,
         prefix: prefix.unwrap_or_default(),
@@ -60,40 +60,40 @@ pub async fn list(database: &Database, BucketSearch { tenant, prefix, after, lim
         with_owners: true,
         with_config: true,
     };
-    let page = database.objects.list_buckets(request).await?;
+    let page = services.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let entries = page.entries.into_iter().map(Arc::unwrap_or_clone).collect();
-    Ok(List::new(views(database, &TenantNames::of(&tenant), entries).await?, next))
+    Ok(List::new(views(services, &TenantNames::of(&tenant), entries).await?, next))
 }
 
-pub async fn get(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
-    let tenant = find_tenant(&database.store, tenant).await?;
-    let found = find_bucket(&database.store, &tenant, name).await?;
-    view(database, &tenant, &found).await
+pub async fn get(services: &Services, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    let tenant = find_tenant(&services.first.store, tenant).await?;
+    let found = find_bucket(&services.first.store, &tenant, name).await?;
+    view(services, &tenant, &found).await
 }
 
 /// Like [`get`], with the warnings about the bucket's policy and rules.
-async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
-    let mut bucket = get(database, tenant, name).await?;
+async fn show(services: &Services, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    let mut bucket = get(services, tenant, name).await?;
     if bucket.problem.is_none() {
-        let tenant = find_tenant(&database.store, tenant).await?;
-        let found = database.read_bucket(tenant.name.as_str(), name, database.objects.bucket(tenant.id, name));
+        let tenant = find_tenant(&services.first.store, tenant).await?;
+        let found = services.read_bucket(tenant.name.as_str(), name, services.objects.bucket(tenant.id, name));
         let found = Box::pin(found).await?.ok_or(StoreError::NoSuchBucket)?;
-        bucket.warnings = database.policy_warnings(&found).await?;
-        bucket.warnings.extend(Box::pin(log_warnings(database, &found)).await);
+        bucket.warnings = services.policy_warnings(&found).await?;
+        bucket.warnings.extend(Box::pin(log_warnings(services, &found)).await);
         bucket.warnings.extend(cairn_s3::operation::ConfigDocument::ALL.iter().flat_map(|kind| kind.warnings(&found.config)));
     }
     Ok(bucket)
 }
 
 /// The warnings about a bucket's server access logs. Their target bucket can be in another database, which may be unavailable.
-async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<String> {
+async fn log_warnings(services: &Services, bucket: &stored::Bucket) -> Vec<String> {
     let target = match bucket.config.get::<LoggingRecord>() {
         Ok(Some(logging)) => logging.target_id.database(),
         _ => 0,
     };
-    let warnings = async { ApiResult::Ok(database.server_logs.warnings_of(bucket).await) };
-    if let Ok(Some(warnings)) = outage::read(database, target, warnings).await {
+    let warnings = async { ApiResult::Ok(services.server_logs.warnings_of(bucket).await) };
+    if let Ok(Some(warnings)) = outage::read(services, target, warnings).await {
         return warnings;
     }
     vec![format!("The server access logs wait, because catalog database {target}, which has their target, is unavailable.")]
@@ -102,19 +102,19 @@ async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<Strin
 /// Creates a bucket. The commit that creates it also stores `config`.
 pub async fn create(
     author: &Author,
-    database: &Database,
+    services: &Services,
     request: NewBucket,
     config: Vec<stored::BucketConfigChange>,
 ) -> ApiResult<Bucket> {
-    check_names_are_known(database).await?;
-    let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
-    database.directory.check_not_being_deleted(tenant.id).await?;
+    check_names_are_known(services).await?;
+    let tenant = find_tenant(&services.first.store, request.tenant.as_deref()).await?;
+    services.directory.check_not_being_deleted(tenant.id).await?;
     let name = parse_new_name(&request.name)?;
     let owner = match &request.account {
-        Some(account) => find_account(&database.store, &tenant, account).await?.id,
-        None => default_account(&database.store, &tenant).await?.id,
+        Some(account) => find_account(&services.first.store, &tenant, account).await?.id,
+        None => default_account(&services.first.store, &tenant).await?.id,
     };
-    let request = CreateBucket {
+    let mut request = CreateBucket {
         tenant: tenant.id,
         name,
         owner,
@@ -123,17 +123,11 @@ pub async fn create(
         object_ownership: ObjectOwnership::default(),
         lock: None,
     };
-    let ownership = database.default_object_ownership;
-    let mut config = request.config.clone();
+    let ownership = services.default_object_ownership;
     if ownership != ObjectOwnership::BucketOwnerEnforced {
-        config.push(stored::BucketConfigChange::put(&OwnershipRecord { ownership }));
+        request.config.push(stored::BucketConfigChange::put(&OwnershipRecord { ownership }));
     }
-    let made = match database.objects.create_bucket(author, CreateBucket { config, ..request.clone() }).await {
-        // The store format is too old for the `OwnershipRecord`, so retry without it. As in the S3 API, ACLs then stay disabled
-        // until the upgrade is finalized.
-        Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(author, request).await,
-        outcome => outcome,
-    };
+    let made = services.objects.create_bucket(author, request).await;
     let made = made.map_err(|error| match error {
         StoreError::BucketExists { .. } => {
             ApiError::new(FailureCode::Exists, "the tenant already has a bucket with that name. Nothing was changed.")
@@ -148,32 +142,32 @@ pub async fn create(
         ),
         other => other.into(),
     })?;
-    view(database, &tenant, &made).await
+    view(services, &tenant, &made).await
 }
 
 pub async fn set_versioning(
     author: &Author,
-    database: &Database,
+    services: &Services,
     tenant: Option<&str>,
     name: &str,
     request: SetVersioning,
 ) -> ApiResult<Bucket> {
-    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
+    let found = find_bucket(&services.first.store, &find_tenant(&services.first.store, tenant).await?, name).await?;
     let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
-    database.objects.set_versioning(author, found.id, versioning).await?;
-    get(database, tenant, name).await
+    services.objects.set_versioning(author, found.id, versioning).await?;
+    get(services, tenant, name).await
 }
 
 async fn set_quota(context: &RequestContext, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
-    let database = context.database()?;
-    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
+    let services = context.services()?;
+    let found = find_bucket(&services.first.store, &find_tenant(&services.first.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
     let mut settings = vec![BucketSetting::Quota(stored::Quota { objects, bytes })];
-    if bytes.is_some() && has_format_4(&database.store).await? {
+    if bytes.is_some() {
         settings.push(BucketSetting::Config(stored::BucketConfigChange::put(&MetadataQuotaRecord { counts_metadata: true })));
     }
     configure(&context.author, context, &found, &settings).await?;
-    get(database, tenant, name).await
+    get(services, tenant, name).await
 }
 
 /// Commits a new quota or Object Lock configuration, if the request's precondition holds. The revision of a [`Bucket`] covers
@@ -188,18 +182,18 @@ async fn configure(
         context.precondition.check(&Revision::of_bucket(quota_of(&current), lock_of(&current)))?;
         Ok(settings.to_vec())
     };
-    update_bucket(author, &*context.database()?.objects, bucket.id, derive).await.map(drop)
+    update_bucket(author, &*context.services()?.objects, bucket.id, derive).await.map(drop)
 }
 
 async fn set_object_lock(context: &RequestContext, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
-    let database = context.database()?;
-    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
+    let services = context.services()?;
+    let found = find_bucket(&services.first.store, &find_tenant(&services.first.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(stored_retention).transpose()?;
     let lock = stored::LockConfiguration { default_retention };
     // The operator sets Object Lock on behalf of tenants, so the tenant's limits apply. Under a default retention that exceeds
     // those limits, the tenant's writes would fail (M5).
-    configure(&context.author.within_limits(&database.metering), context, &found, &[BucketSetting::ObjectLock(lock)]).await?;
-    get(database, tenant, name).await
+    configure(&context.author.within_limits(&services.metering), context, &found, &[BucketSetting::ObjectLock(lock)]).await?;
+    get(services, tenant, name).await
 }
 
 fn stored_retention(DefaultRetention { mode, days }: DefaultRetention) -> ApiResult<stored::DefaultRetention> {
@@ -216,14 +210,14 @@ fn stored_retention(DefaultRetention { mode, days }: DefaultRetention) -> ApiRes
 
 /// Counts the legal holds and the unexpired retention periods in one page of a bucket's versions. A page position is
 /// `KEY:SEQUENCE`.
-async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResult<List<Locks>> {
-    let bucket = find_with_settings(database, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?;
+async fn locks(services: &Services, name: &str, filter: BucketFilter) -> ApiResult<List<Locks>> {
+    let bucket = find_with_settings(services, &find_tenant(&services.first.store, filter.tenant.as_deref()).await?, name).await?;
     if bucket.lock.is_none() {
         return Ok(List::new(Vec::new(), None));
     }
     let after = filter.after.as_deref().map(parse_key_position).transpose()?;
     let request = ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: filter.limit.0 };
-    let page = database.stores.get(bucket.id.database())?.scan_versions(request).await?;
+    let page = services.stores.get(bucket.id.database())?.scan_versions(request).await?;
     let mut found = Locks::default();
     let now = wall_time();
     for (_, row) in &page.entries {
@@ -242,11 +236,11 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
     Ok(List::new(vec![found], next))
 }
 
-pub async fn delete(author: &Author, database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
-    let found = find_for_removal(database, name, removal).await?;
-    match database.objects.delete_bucket(author, found.id).await {
+pub async fn delete(author: &Author, services: &Services, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
+    let found = find_for_removal(services, name, removal).await?;
+    match services.objects.delete_bucket(author, found.id).await {
         Err(StoreError::BucketNotEmpty) => {
-            if let Some(cause) = cairn_store::api::too_many_uploads(&*database.objects, found.id).await {
+            if let Some(cause) = cairn_store::api::too_many_uploads(&*services.objects, found.id).await {
                 return Err(ApiError::new(FailureCode::InUse, format!("the bucket is not empty. {cause} Nothing was changed.")));
             }
             let message = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
@@ -256,8 +250,8 @@ pub async fn delete(author: &Author, database: &Database, name: &str, removal: &
     }
 }
 
-async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Bucket> {
-    let mut buckets = views(database, &TenantNames::of(tenant), vec![entry.clone()]).await?;
+async fn view(services: &Services, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Bucket> {
+    let mut buckets = views(services, &TenantNames::of(tenant), vec![entry.clone()]).await?;
     Ok(buckets.pop().ok_or(StoreError::NoSuchBucket)?)
 }
 
@@ -268,13 +262,13 @@ struct Contents {
     settings: BTreeMap<BucketId, FoundBucket>,
 }
 
-async fn contents(database: &Database, number: usize, ids: Vec<BucketId>) -> (usize, Result<Contents, StoreError>) {
+async fn contents(services: &Services, number: usize, ids: Vec<BucketId>) -> (usize, Result<Contents, StoreError>) {
     let read = async {
-        let store = database.stores.get(number)?;
+        let store = services.stores.get(number)?;
         let settings = if number == 0 { BTreeMap::new() } else { store.buckets_by_id(&ids).await? };
         Ok(Contents { usage: store.usages(&ids).await?, settings })
     };
-    let result = match database.stores.get(number) {
+    let result = match services.stores.get(number) {
         Ok(store) => store.if_available(Box::pin(read)).await,
         Err(error) => Err(error),
     };
@@ -283,11 +277,11 @@ async fn contents(database: &Database, number: usize, ids: Vec<BucketId>) -> (us
 
 /// Describes buckets from the databases that hold them. For a bucket in an additional database, the first database has only the
 /// name and the owner. A bucket that was deleted in the meantime is skipped.
-pub async fn views(database: &Database, names: &TenantNames, entries: Vec<stored::Bucket>) -> ApiResult<Vec<Bucket>> {
+pub async fn views(services: &Services, names: &TenantNames, entries: Vec<stored::Bucket>) -> ApiResult<Vec<Bucket>> {
     let tenants: Vec<_> = entries.iter().map(|entry| entry.tenant).collect();
     let groups = by_database(entries.iter().map(|entry| entry.id));
-    let reads = futures::future::join_all(groups.into_iter().map(|(number, ids)| contents(database, number, ids)));
-    let (reads, blocks) = tokio::join!(reads, database.directory.inherited_blocks(&tenants));
+    let reads = futures::future::join_all(groups.into_iter().map(|(number, ids)| contents(services, number, ids)));
+    let (reads, blocks) = tokio::join!(reads, services.directory.inherited_blocks(&tenants));
     let mut reads = BTreeMap::from_iter(reads);
     let blocks = blocks?;
     let mut items = Vec::new();
@@ -299,11 +293,11 @@ pub async fn views(database: &Database, names: &TenantNames, entries: Vec<stored
                     Some(body) => stored::Bucket { owner_name: entry.owner_name, ..body.into() },
                     None => entry,
                 };
-                items.push(describe(database, names, &found, block, Ok(&usage[&found.id])));
+                items.push(describe(services, names, &found, block, Ok(&usage[&found.id])));
             }
             Some(Err(error)) if entry.id.database() == 0 => return Err(error.clone().into()),
             // An unavailable additional database affects only its own buckets.
-            Some(Err(error)) => items.push(describe(database, names, &entry, block, Err(error))),
+            Some(Err(error)) => items.push(describe(services, names, &entry, block, Err(error))),
             _ => {}
         }
     }
@@ -311,7 +305,7 @@ pub async fn views(database: &Database, names: &TenantNames, entries: Vec<stored
 }
 
 fn describe(
-    database: &Database,
+    services: &Services,
     names: &TenantNames,
     found: &stored::Bucket,
     inherited: PublicAccessBlock,
@@ -343,7 +337,7 @@ fn describe(
         suggested_policy: cairn_remote::suggested_policy(found),
         warnings: Vec::new(),
         usage: usage.map_or_default(usage_view),
-        urls: alias.as_ref().map_or_default(|alias| database.endpoints.urls(alias, has_website)),
+        urls: alias.as_ref().map_or_default(|alias| services.endpoints.urls(alias, has_website)),
         alias,
         problem,
     }

@@ -17,7 +17,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_with_settings, object_key, parse_key_position, wall_time};
 use crate::routes::Routes;
 use crate::views::{iso8601, next_position};
-use crate::{Database, outage};
+use crate::{Services, outage};
 
 /// Replaces the cause of a failure for a tenant administrator. The cause can contain a remote's address, which only store
 /// administrators may see.
@@ -27,69 +27,69 @@ const VERIFY_INTERVALS: std::ops::RangeInclusive<u64> = 60..=366 * 86_400;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListQueues(query)| queues(context.database()?, &query, context.caller.is_confined()).await)
+        .on(async |context, endpoints::ListQueues(query)| queues(context.services()?, &query, context.caller.is_confined()).await)
         .on(async |context, endpoints::CompareReplica(name, query)| {
-            let database = context.database()?;
-            database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?, None).await?;
+            let services = context.services()?;
+            services.imports.remotes().compare(&find(services, query.tenant.as_deref(), &name).await?, None).await?;
             Ok(Empty {})
         })
         .on(async |context, endpoints::RetryReplication(name, query, body)| {
-            let database = context.database()?;
+            let services = context.services()?;
             let key = object_key(&body.key)?;
-            database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?, Some(key)).await?;
+            services.imports.remotes().compare(&find(services, query.tenant.as_deref(), &name).await?, Some(key)).await?;
             Ok(Empty {})
         })
         .on(async |context, endpoints::VerifyReplica(name, query, body)| {
-            let database = context.database()?;
-            let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            Ok(Box::pin(database.imports.remotes().verify(bucket.id, body)).await?)
+            let services = context.services()?;
+            let bucket = find(services, query.tenant.as_deref(), &name).await?;
+            Ok(Box::pin(services.imports.remotes().verify(bucket.id, body)).await?)
         })
         .on(async |context, endpoints::LockReplicas(name, query, body)| {
-            let database = context.database()?;
-            let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            Ok(Box::pin(database.imports.remotes().lock_replicas(bucket.id, body)).await?)
+            let services = context.services()?;
+            let bucket = find(services, query.tenant.as_deref(), &name).await?;
+            Ok(Box::pin(services.imports.remotes().lock_replicas(bucket.id, body)).await?)
         })
         .on(async |context, endpoints::SendReceived(name, query)| {
-            let database = context.database()?;
-            let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            Box::pin(database.imports.remotes().send_received(&context.author, &bucket)).await?;
+            let services = context.services()?;
+            let bucket = find(services, query.tenant.as_deref(), &name).await?;
+            Box::pin(services.imports.remotes().send_received(&context.author, &bucket)).await?;
             Ok(Empty {})
         })
         .on(async |context, endpoints::ScheduleVerification(name, query, body)| {
             if body.every_seconds.is_some_and(|seconds| !VERIFY_INTERVALS.contains(&seconds)) {
                 return Err(ApiError::invalid("the interval of a verification must be from a minute to a year"));
             }
-            let database = context.database()?;
-            let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            database.imports.remotes().schedule_verification(&bucket, body.every_seconds.map(Duration::from_secs)).await?;
+            let services = context.services()?;
+            let bucket = find(services, query.tenant.as_deref(), &name).await?;
+            services.imports.remotes().schedule_verification(&bucket, body.every_seconds.map(Duration::from_secs)).await?;
             Ok(Empty {})
         })
         .on(async |context, endpoints::ListRejectedChanges(name, query)| {
-            rejected(context.database()?, query.tenant.as_deref(), &name, query.after.as_deref()).await
+            rejected(context.services()?, query.tenant.as_deref(), &name, query.after.as_deref()).await
         })
         .on(async |context, endpoints::RetryEvents(name, query, body)| {
-            resolve(context.database()?, &query, &name, body, Resolution::Retry).await
+            resolve(context.services()?, &query, &name, body, Resolution::Retry).await
         })
         .on(async |context, endpoints::DiscardEvents(name, query, body)| {
-            resolve(context.database()?, &query, &name, body, Resolution::Discard).await
+            resolve(context.services()?, &query, &name, body, Resolution::Discard).await
         })
         .on(async |context, endpoints::ListReplicationFailures(name, query)| {
-            let database = context.database()?;
-            failures(database, &find(database, query.tenant.as_deref(), &name).await?, query.after.as_deref()).await
+            let services = context.services()?;
+            failures(services, &find(services, query.tenant.as_deref(), &name).await?, query.after.as_deref()).await
         })
         .on(async |context, endpoints::RewindBucket(name, query, body)| {
-            let database = context.database()?;
-            let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            Box::pin(rewind(&context.author, database, &bucket, body)).await
+            let services = context.services()?;
+            let bucket = find(services, query.tenant.as_deref(), &name).await?;
+            Box::pin(rewind(&context.author, services, &bucket, body)).await
         })
 }
 
-async fn find(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
-    find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await
+async fn find(services: &Services, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await
 }
 
-async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
-    let only = selected_tenant(&first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
+async fn queues(services: &Services, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
+    let only = selected_tenant(&services.first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let after = filter.after.as_deref().map(parse_key_position).transpose()?.unwrap_or_default();
     let mut found = Vec::new();
     let mut next = Some(after);
@@ -99,19 +99,19 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
     // read to its end and returns no position. The list of all tenants stops after one page.
     while let Some(after) = next {
         let (number, _) = after;
-        let reading = Box::pin(first.imports.remotes().queues_in(only, after, limit));
-        if let Some((page, rest)) = outage::read(first, number, reading).await? {
+        let reading = Box::pin(services.imports.remotes().queues_in(only, after, limit));
+        if let Some((page, rest)) = outage::read(services, number, reading).await? {
             found.extend(page);
             next = rest;
         } else {
             unavailable.push(number);
-            next = if number < first.additional.len() { Some((number + 1, 0)) } else { None };
+            next = if number < services.additional.len() { Some((number + 1, 0)) } else { None };
         }
         if only.is_none() {
             break;
         }
     }
-    let tenants = TenantNames::read(&first.store, found.iter().map(|queue| queue.record.tenant)).await?;
+    let tenants = TenantNames::read(&services.first.store, found.iter().map(|queue| queue.record.tenant)).await?;
     let items = found.into_iter().map(|status| queue_view(status, &tenants, hides_causes)).collect();
     Ok(List::new(items, next.map(|(database, queue)| format!("{database}:{queue}"))).without(unavailable))
 }
@@ -149,8 +149,8 @@ fn queue_view(status: QueueStatus, tenants: &TenantNames, hides_causes: bool) ->
     }
 }
 
-async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
-    let page = database.imports.remotes().failures(bucket, after.map(parse_key_position).transpose()?).await?;
+async fn failures(services: &Services, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
+    let page = services.imports.remotes().failures(bucket, after.map(parse_key_position).transpose()?).await?;
     let next = next_position(&page, |((key, sequence), _)| format!("{key}:{sequence}"));
     let items = page.entries.into_iter().filter_map(|((key, _), failure)| {
         failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
@@ -174,15 +174,15 @@ fn rejected_view(queue: &QueueRecord, SetAsideChange { change, cause, is_first }
 /// Lists the changes that a bucket's queues have set aside. A page position is `KEY:SEQUENCE:QUEUE`, or `:QUEUE` at the start of
 /// a queue.
 async fn rejected(
-    database: &Database,
+    services: &Services,
     tenant: Option<&str>,
     bucket: &str,
     after: Option<&str>,
 ) -> ApiResult<List<RejectedChange>> {
     let (change, queue): (String, u64) = after.map(parse_key_position).transpose()?.unwrap_or_default();
     let after = if change.is_empty() { None } else { Some(parse_key_position(&change)?) };
-    let tenant = find_tenant(&database.store, tenant).await?.id;
-    let Some(page) = database.imports.remotes().set_aside(tenant, bucket, queue, after).await? else {
+    let tenant = find_tenant(&services.first.store, tenant).await?.id;
+    let Some(page) = services.imports.remotes().set_aside(tenant, bucket, queue, after).await? else {
         return Ok(List::new(Vec::new(), None));
     };
     let (queue, change) = page.next;
@@ -193,25 +193,25 @@ async fn rejected(
 }
 
 async fn resolve(
-    database: &Database,
+    services: &Services,
     query: &InTenant,
     bucket: &str,
     EventSelection { key, remote }: EventSelection,
     resolution: Resolution,
 ) -> ApiResult<ResolvedEvents> {
-    let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?.id;
+    let tenant = find_tenant(&services.first.store, query.tenant.as_deref()).await?.id;
     let key = key.as_deref().map(object_key).transpose()?;
     let selection = Selection { tenant, bucket, remote: remote.as_deref(), key };
-    Ok(ResolvedEvents { events: Box::pin(database.imports.remotes().resolve_events(selection, resolution)).await? })
+    Ok(ResolvedEvents { events: Box::pin(services.imports.remotes().resolve_events(selection, resolution)).await? })
 }
 
-async fn rewind(author: &Author, database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
+async fn rewind(author: &Author, services: &Services, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
     let RewindBucket { to, prefix, apply, after, restart } = request;
     let now = wall_time();
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
     let to = to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?;
     let to = WallTime(to.as_millis() as u64);
-    let store = database.stores.get(bucket.id.database())?;
+    let store = services.stores.get(bucket.id.database())?;
     let step = if apply {
         store.rewind(author, bucket, cairn_store::RewindScope { to, prefix: &prefix }, restart, after, now).await
     } else {

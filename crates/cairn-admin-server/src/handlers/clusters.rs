@@ -14,7 +14,7 @@ use cairn_types::{Incarnation, ZoneIndex};
 use super::{gate, impact};
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-use crate::{Admin, Database, Mode};
+use crate::{Admin, Database, Mode, Services};
 use cairn_admin_api::{
     self as api, CatalogStatus, FailureCode, GiveUpVolumes, LostVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog,
     ZonePhase, ZoneReplacement, endpoints,
@@ -22,24 +22,24 @@ use cairn_admin_api::{
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ReplaceZone(name, body)| replace(&context.admin, context.database()?, &name, body).await)
+        .on(async |context, endpoints::ReplaceZone(name, body)| replace(&context.admin, context.services()?, &name, body).await)
         .on(async |context, endpoints::GiveUpVolumes(name, body)| {
-            decommission(&context.admin, context.database()?, &name, body).await
+            decommission(&context.admin, context.services()?, &name, body).await
         })
-        .on(async |context, endpoints::GetCatalog()| catalog(gate::open_database(&context.admin).await?).await)
-        .on(async |context, endpoints::NoteRestored(body)| restored(context.database()?, body).await)
-        .on(async |context, endpoints::NoteReviewed(body)| reviewed(context.database()?, body).await)
+        .on(async |context, endpoints::GetCatalog()| catalog(gate::open_services(&context.admin).await?).await)
+        .on(async |context, endpoints::NoteRestored(body)| restored(context.services()?, body).await)
+        .on(async |context, endpoints::NoteReviewed(body)| reviewed(context.services()?, body).await)
 }
 
 /// The status of all databases. An unavailable additional database is reported in its `problem` field.
-pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
-    if first.additional.is_empty() {
-        return catalog_of(first, None).await;
+pub async fn catalog(services: &Services) -> ApiResult<CatalogStatus> {
+    if services.additional.is_empty() {
+        return catalog_of(&services.first, None).await;
     }
-    let reads: Vec<_> = (1..).zip(&first.additional).map(|(number, database)| catalog_of(database, Some(number))).collect();
-    let (status, others) = tokio::join!(Box::pin(catalog_of(first, Some(0))), futures::future::join_all(reads));
+    let reads: Vec<_> = (1..).zip(&services.additional).map(|(number, database)| catalog_of(database, Some(number))).collect();
+    let (status, others) = tokio::join!(Box::pin(catalog_of(&services.first, Some(0))), futures::future::join_all(reads));
     let mut status = status?;
-    for (outcome, database) in others.into_iter().zip(&first.additional) {
+    for (outcome, database) in others.into_iter().zip(&services.additional) {
         status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
             may_lack: true,
             gate: gate::of(database),
@@ -47,19 +47,19 @@ pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
             ..CatalogStatus::default()
         }));
     }
-    status.unreconciled_databases = Box::pin(first.stores.unreconciled()).await?;
-    status.unreachable_buckets = Box::pin(unreachable_buckets(first)).await?;
+    status.unreconciled_databases = Box::pin(services.stores.unreconciled()).await?;
+    status.unreachable_buckets = Box::pin(unreachable_buckets(services)).await?;
     Ok(status)
 }
 
 /// The buckets that a restore has left without a name, a tenant or their contents.
-pub(super) async fn unreachable_buckets(first: &Database) -> ApiResult<Vec<api::UnreachableBucket>> {
-    let buckets = first.stores.unreachable_buckets().await?;
+pub(super) async fn unreachable_buckets(services: &Services) -> ApiResult<Vec<api::UnreachableBucket>> {
+    let buckets = services.stores.unreachable_buckets().await?;
     if buckets.is_empty() {
         return Ok(Vec::new());
     }
     let tenants: Vec<_> = buckets.iter().map(|bucket| bucket.tenant).collect();
-    let tenants = TenantNames::read(&first.store, tenants).await?;
+    let tenants = TenantNames::read(&services.first.store, tenants).await?;
     let view = |UnreachableBucket { id, tenant, name, cause }| api::UnreachableBucket {
         name,
         tenant: if matches!(cause, Unreachable::NoTenant) { None } else { tenants.get(tenant).map(str::to_owned) },
@@ -159,9 +159,9 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
 
 /// Selects a catalog database. With several there is no default: if the wrong one were marked as restored, garbage collection
 /// would continue on the right one.
-fn database(first: &Database, number: Option<usize>) -> ApiResult<&Database> {
-    let number = database_number(first.additional.len(), number)?;
-    if number == 0 { Ok(first) } else { Ok(&first.additional[number - 1]) }
+fn database(services: &Services, number: Option<usize>) -> ApiResult<&Database> {
+    let number = database_number(services.additional.len(), number)?;
+    if number == 0 { Ok(&services.first) } else { Ok(&services.additional[number - 1]) }
 }
 
 pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<usize> {
@@ -179,8 +179,8 @@ pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<u
 
 /// Records that a database was restored. This releases a held primary (P12), pauses garbage collection (P5), and then takes over
 /// the SeaweedFS clusters (P8).
-pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
-    let restored = database(first, request.database)?;
+pub async fn restored(services: &Services, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
+    let restored = database(services, request.database)?;
     if request.accept_unreconciled_names && request.database != Some(0) {
         return Err(ApiError::invalid("only the first database has the bucket names; use --database 0, or omit the option"));
     }
@@ -199,22 +199,22 @@ pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<C
     if let Mode::Clusters { states, .. } = &restored.backend.form {
         take_over(states).await.map_err(|reason| ApiError::new(FailureCode::InUse, reason))?;
     }
-    first.stores.follow().await;
+    services.stores.follow().await;
     // The status reports a database whose names are still unreconciled, and the job keeps trying (B18).
-    if let Err(error) = first.stores.reconcile().await {
+    if let Err(error) = services.stores.reconcile().await {
         tracing::warn!(%error, "cannot reconcile the bucket names");
     }
     if request.accept_unreconciled_names {
-        first.stores.accept_unreconciled().await?;
+        services.stores.accept_unreconciled().await?;
     }
-    catalog(first).await
+    catalog(services).await
 }
 
 /// The review covers only the given generation and timeline, not later ones.
-pub async fn reviewed(first: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
+pub async fn reviewed(services: &Services, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
     let ReviewedCatalog { generation, accept_incomplete_restore, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
-    let reviewed = database(first, number)?;
+    let reviewed = database(services, number)?;
     if let Some(cause) = reviewed.store.outage() {
         return Err(crate::outage::refusal(&cause));
     }
@@ -225,13 +225,13 @@ pub async fn reviewed(first: &Database, request: ReviewedCatalog) -> ApiResult<C
         catalog.machine().backups().accept_restore(generation).await.map_err(failed)?;
     }
     if number == Some(0) {
-        first.stores.keep_unreconciled().await?;
+        services.stores.keep_unreconciled().await?;
     }
     reviewed.catalog.note_reviewed(seen).await.map_err(failed)?;
     // After the review, reconciliation frees the names of the buckets that the database has lost. If it fails here, the
     // background job does so later.
-    let _ = first.stores.reconcile().await;
-    catalog(first).await
+    let _ = services.stores.reconcile().await;
+    catalog(services).await
 }
 
 fn failed(error: cairn_catalog::CatalogError) -> ApiError {
@@ -265,10 +265,10 @@ pub(super) fn refused<T>(message: &str) -> ApiResult<T> {
 }
 
 /// Starts a new incarnation of the zone in all databases.
-pub async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
-    let (zone, _) = find(admin, first, name)?;
+pub async fn replace(admin: &Admin, services: &Services, name: &str, request: ReplaceZone) -> ApiResult<ZoneReplacement> {
+    let (zone, _) = find(admin, &services.first, name)?;
     let mut incarnations = Vec::new();
-    for database in first.databases() {
+    for database in services.databases() {
         let view = database.catalog.zones().await.map_err(failed)?;
         incarnations.push(view.zones[zone.get()].incarnation.0);
     }
@@ -284,10 +284,10 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
     if present != before {
         return refused(&format!("zone {name} is at incarnation {present}, not {before}"));
     }
-    let behind = first.databases().zip(incarnations).filter(|(_, incarnation)| *incarnation == before);
+    let behind = services.databases().zip(incarnations).filter(|(_, incarnation)| *incarnation == before);
     let losses: Vec<impact::Loss<'_>> = behind.map(|(database, _)| (database, None)).collect();
     check_outages(admin, &losses, name).await?;
-    impact::refresh(first).await?;
+    impact::refresh(services).await?;
     check_outages(admin, &losses, name).await?;
     let impact = check_replacement(admin, zone, &losses, request.accept_data_loss).await?;
     if !request.confirm {
@@ -372,16 +372,16 @@ async fn check_reviewed(database: &Database) -> ApiResult<()> {
 
 /// Gives up missing volumes of a zone as permanently lost. Each volume belongs to one database, which must have reported it as
 /// missing.
-pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
+pub async fn decommission(admin: &Admin, services: &Services, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));
     }
-    let (zone, _) = find(admin, first, name)?;
-    impact::refresh(first).await?;
+    let (zone, _) = find(admin, &services.first, name)?;
+    impact::refresh(services).await?;
     let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
     let mut losses: Vec<impact::Loss<'_>> = Vec::new();
     let mut by_cluster = Vec::new();
-    for database in first.databases() {
+    for database in services.databases() {
         let (_, state) = find(admin, database, name)?;
         let missing = state.missing();
         let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));

@@ -18,7 +18,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         // bound to the caller's token.
         let tenant = match scope.tenant {
             Some(name) if !context.caller.is_confined() => {
-                Some(find_tenant(&context.database()?.store, Some(&name)).await?.name.to_string())
+                Some(find_tenant(&context.services()?.first.store, Some(&name)).await?.name.to_string())
             }
             _ => None,
         };

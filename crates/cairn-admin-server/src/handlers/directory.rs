@@ -6,7 +6,7 @@ use cairn_store::api::Page;
 use cairn_store::directory::{TenantNames, find_tenant, selected_tenant};
 use cairn_types::{AccountId, TenantId};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 use crate::views::{iso8601, list_of, tenant_limits, tenant_state, termination};
@@ -14,9 +14,9 @@ use cairn_admin_api::{Account, Empty, List, NewTenant, Tenant, TenantFilter, Ten
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListTenants(query)| list_tenants(context.database()?, query).await)
+        .on(async |context, endpoints::ListTenants(query)| list_tenants(context.services()?, query).await)
         .on(async |context, endpoints::GetTenant(name)| {
-            with_state(context.database()?, find_tenant(&context.database()?.store, Some(&name)).await?).await
+            with_state(context.services()?, find_tenant(&context.services()?.first.store, Some(&name)).await?).await
         })
         .on(async |context, endpoints::CreateTenant(NewTenant { name, uid, reuse_name })| {
             let directory = context.directory()?;
@@ -28,15 +28,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(tenant(created, None))
         })
         .on(async |context, endpoints::AdoptTenant(name, body)| {
-            with_state(context.database()?, context.directory()?.adopt_tenant(&context.author, &name, body.uid).await?).await
+            with_state(context.services()?, context.directory()?.adopt_tenant(&context.author, &name, body.uid).await?).await
         })
         .on(async |context, endpoints::SetTenantQuota(name, body)| {
-            with_state(context.database()?, context.directory()?.limit_buckets(&context.author, &name, body.buckets).await?).await
+            with_state(context.services()?, context.directory()?.limit_buckets(&context.author, &name, body.buckets).await?).await
         })
         .on(async |context, endpoints::DeleteTenant(name)| {
             Ok(context.directory()?.delete_tenant(&context.author, &name).await.map(|()| Empty {})?)
         })
-        .on(async |context, endpoints::ListAccounts(query)| list_accounts(context.database()?, &query).await)
+        .on(async |context, endpoints::ListAccounts(query)| list_accounts(context.services()?, &query).await)
         .on(async |context, endpoints::CreateAccount(body)| {
             let (made, tenant) = context.directory()?.create_account(&context.author, body.tenant.as_deref(), &body.name).await?;
             Ok(account(made, tenant.name.to_string()))
@@ -59,29 +59,29 @@ fn tenant(found: administered::Tenant, limits: Option<&cairn_types::records::Ten
     }
 }
 
-async fn with_state(database: &Database, found: administered::Tenant) -> ApiResult<Tenant> {
-    let limits = database.metering.tenant_limits(found.id).await?;
+async fn with_state(services: &Services, found: administered::Tenant) -> ApiResult<Tenant> {
+    let limits = services.metering.tenant_limits(found.id).await?;
     Ok(tenant(found, Some(&limits)))
 }
 
-async fn list_tenants(database: &Database, search: TenantSearch) -> ApiResult<List<Tenant>> {
+async fn list_tenants(services: &Services, search: TenantSearch) -> ApiResult<List<Tenant>> {
     let TenantSearch { tenant: only, prefix, with_limits, after, limit } = search;
     let with_limits = with_limits.map(|text| cairn_config::value::boolean(&text)).transpose();
     let with_limits = with_limits.map_err(|error| ApiError::invalid(format!("withLimits: {error}")))?.unwrap_or_default();
     let is_by_name = prefix.is_some();
-    let page = if let Some(only) = selected_tenant(&database.store, only.as_deref()).await? {
+    let page = if let Some(only) = selected_tenant(&services.first.store, only.as_deref()).await? {
         let matches = only.name.as_str().starts_with(&prefix.unwrap_or_default());
         Page { entries: if matches { vec![only] } else { Vec::new() }, is_truncated: false }
     } else if let Some(prefix) = prefix {
-        database.directory.search_tenants(SearchTenants { prefix, after, limit: limit.0 }).await?
+        services.directory.search_tenants(SearchTenants { prefix, after, limit: limit.0 }).await?
     } else {
         let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
         let after = after.map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
-        database.directory.list_tenants(after, limit.0).await?
+        services.directory.list_tenants(after, limit.0).await?
     };
     let ids: Vec<_> = page.entries.iter().map(|found| found.id).collect();
     let ids_to_size = if with_limits { ids.as_slice() } else { &[] };
-    let (limits, sizes) = tokio::try_join!(database.directory.limits_of(&ids), database.metering.tenant_sizes(ids_to_size))?;
+    let (limits, sizes) = tokio::try_join!(services.directory.limits_of(&ids), services.metering.tenant_sizes(ids_to_size))?;
     let view = |found: administered::Tenant| {
         let own = limits.get(&found.id).copied().unwrap_or_default();
         let limits = sizes.get(&found.id).map(|size| tenant_limits(&found, &own, *size));
@@ -100,11 +100,11 @@ fn account(found: administered::Account, tenant: String) -> Account {
     }
 }
 
-async fn list_accounts(database: &Database, filter: &TenantFilter) -> ApiResult<List<Account>> {
+async fn list_accounts(services: &Services, filter: &TenantFilter) -> ApiResult<List<Account>> {
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of accounts");
     let after = filter.after.as_deref().map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
-    let (accounts, next) = database.directory.list_accounts(filter.tenant.as_deref(), after, filter.limit.0).await?;
-    let names = TenantNames::read(&database.store, accounts.iter().map(|found| found.tenant)).await?;
+    let (accounts, next) = services.directory.list_accounts(filter.tenant.as_deref(), after, filter.limit.0).await?;
+    let names = TenantNames::read(&services.first.store, accounts.iter().map(|found| found.tenant)).await?;
     let mut items = Vec::new();
     for found in accounts {
         let tenant = names.known(found.tenant);

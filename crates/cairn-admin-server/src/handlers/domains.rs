@@ -8,7 +8,7 @@ use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _,
 use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_types::records::DomainRecord;
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::{by_database, find_with_settings};
 use crate::routes::Routes;
@@ -16,31 +16,31 @@ use crate::views::problem_of;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListDomains(query)| list(context.database()?, query.after, query.limit.0).await)
-        .on(async |context, endpoints::AddDomain(body)| add(&context.author, context.database()?, body).await)
-        .on(async |context, endpoints::RemoveDomain(domain)| remove(&context.author, context.database()?, &domain).await)
+        .on(async |context, endpoints::ListDomains(query)| list(context.services()?, query.after, query.limit.0).await)
+        .on(async |context, endpoints::AddDomain(body)| add(&context.author, context.services()?, body).await)
+        .on(async |context, endpoints::RemoveDomain(domain)| remove(&context.author, context.services()?, &domain).await)
 }
 
-pub async fn list(database: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
-    let page = database.store.list_settings::<DomainRecord>("", after, limit).await?;
+pub async fn list(services: &Services, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
+    let page = services.first.store.list_settings::<DomainRecord>("", after, limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|(name, _)| name.clone()) } else { None };
-    Ok(List::new(views(database, page.entries).await?, next))
+    Ok(List::new(views(services, page.entries).await?, next))
 }
 
 /// Adding the same domain again succeeds.
-pub async fn add(author: &Author, database: &Database, request: NewDomain) -> ApiResult<Domain> {
+pub async fn add(author: &Author, services: &Services, request: NewDomain) -> ApiResult<Domain> {
     let name = parse_name(&request.domain)?;
-    if database.endpoints.is_own(&name) {
+    if services.endpoints.is_own(&name) {
         return Err(ApiError::invalid(format!(
             "the service itself uses {name} (--domain, --website-domain or --public-url); choose a name outside those domains"
         )));
     }
-    let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
-    let alias = find_with_settings(database, &tenant, &request.bucket).await?.alias();
+    let tenant = find_tenant(&services.first.store, request.tenant.as_deref()).await?;
+    let alias = find_with_settings(services, &tenant, &request.bucket).await?.alias();
     let record = DomainRecord { alias, is_website: request.website };
-    match database.store.put_setting(author, &name, &record, SettingCondition::Absent).await {
+    match services.first.store.put_setting(author, &name, &record, SettingCondition::Absent).await {
         Err(StoreError::PreconditionFailed) => {
-            let stored = database.store.setting::<DomainRecord>(&name).await?;
+            let stored = services.first.store.setting::<DomainRecord>(&name).await?;
             if stored.as_ref() != Some(&record) {
                 let message =
                     format!("the domain {name} is in use; run `cairn admin domain delete {name}` first. Nothing was changed.");
@@ -49,17 +49,17 @@ pub async fn add(author: &Author, database: &Database, request: NewDomain) -> Ap
         }
         outcome => outcome?,
     }
-    view(database, name, record).await
+    view(services, name, record).await
 }
 
-pub async fn remove(author: &Author, database: &Database, domain: &str) -> ApiResult<Empty> {
+pub async fn remove(author: &Author, services: &Services, domain: &str) -> ApiResult<Empty> {
     let name = parse_name(domain)?;
     // A listing bypasses the cache, which may not yet have a domain that another gateway has added.
-    let stored = database.store.list_settings::<DomainRecord>(&name, None, 1).await;
+    let stored = services.first.store.list_settings::<DomainRecord>(&name, None, 1).await;
     if stored.is_ok_and(|page| page.entries.iter().all(|(found, _)| *found != name)) {
         return Err(ApiError::not_found(format!("there is no custom domain {name}; see `cairn admin domain list`")));
     }
-    database.store.delete_setting::<DomainRecord>(author, &name, SettingCondition::None).await?;
+    services.first.store.delete_setting::<DomainRecord>(author, &name, SettingCondition::None).await?;
     Ok(Empty {})
 }
 
@@ -73,17 +73,17 @@ fn parse_name(text: &str) -> ApiResult<String> {
     })
 }
 
-async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiResult<Domain> {
-    Ok(views(database, vec![(domain, record)]).await?.remove(0))
+async fn view(services: &Services, domain: String, record: DomainRecord) -> ApiResult<Domain> {
+    Ok(views(services, vec![(domain, record)]).await?.remove(0))
 }
 
-async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResult<Vec<Domain>> {
+async fn views(services: &Services, all: Vec<(String, DomainRecord)>) -> ApiResult<Vec<Domain>> {
     let groups = by_database(all.iter().filter_map(|(_, record)| alias_bucket_id(&record.alias)));
     let mut buckets = BTreeMap::new();
     let mut problems = BTreeMap::new();
     for (number, ids) in groups {
         let read = async {
-            let store = database.stores.get(number)?;
+            let store = services.stores.get(number)?;
             store.if_available(store.buckets_by_id(&ids)).await
         };
         let records = match Box::pin(read).await {
@@ -102,7 +102,7 @@ async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResu
             }
         }
     }
-    let names = TenantNames::read(&database.store, buckets.values().map(|bucket| bucket.tenant)).await?;
+    let names = TenantNames::read(&services.first.store, buckets.values().map(|bucket| bucket.tenant)).await?;
     let view = |(domain, DomainRecord { alias, is_website })| {
         let found = buckets.get(&alias);
         let tenant = found.and_then(|bucket| names.get(bucket.tenant)).map(str::to_owned);

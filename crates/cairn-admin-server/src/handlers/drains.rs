@@ -15,7 +15,7 @@ use super::impact;
 use crate::error::{ApiError, ApiResult};
 use crate::following::change_followed;
 use crate::routes::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Database, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::DrainServer(name, body)| drain(&context.author, &context.admin, &name, body).await)
@@ -31,8 +31,8 @@ fn failed(error: ZoneError) -> ApiError {
 /// Starts or cancels the drain in the first database, which the others follow (B19).
 pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
     let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
-    let first = admin.database()?;
-    let (zone, _) = find(admin, first, name)?;
+    let services = admin.services()?;
+    let (zone, _) = find(admin, &services.first, name)?;
     let mut response = DrainedServer { dry_run: request.dry_run, ..DrainedServer::default() };
     if request.cancel {
         let was_draining = cancel(admin, name, server, request.dry_run).await?;
@@ -42,10 +42,10 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
         return Ok(response);
     }
     // The plan needs the volumes of every database.
-    first.stores.check_available()?;
-    impact::refresh(first).await?;
+    services.stores.check_available()?;
+    impact::refresh(services).await?;
     let mut plans = Vec::new();
-    for database in first.databases() {
+    for database in services.databases() {
         let plan = cluster(admin, database, name)?.plan_drain(server).await.map_err(failed)?;
         plans.push((database, plan));
     }
@@ -62,16 +62,16 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
     let leaves_too_few_servers = plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
     let shares_disks = leaves_too_few_servers && request.accept_shared_disks;
     if shares_disks {
-        response.accepting_classes = accept_in_classes(author, first, request.dry_run).await?;
+        response.accepting_classes = accept_in_classes(author, services, request.dry_run).await?;
     }
     if request.dry_run {
         return Ok(response);
     }
     if shares_disks {
-        first.store.accept_shared_disks(server, true).await?;
+        services.first.store.accept_shared_disks(server, true).await?;
     }
-    cluster(admin, first, name)?.start_drain(server, first_plan).await.map_err(failed)?;
-    follow(admin, first, name).await;
+    cluster(admin, &services.first, name)?.start_drain(server, first_plan).await.map_err(failed)?;
+    follow(admin, services, name).await;
     Ok(response)
 }
 
@@ -82,10 +82,10 @@ fn cluster(admin: &Admin, database: &Database, name: &str) -> ApiResult<SeaweedZ
 
 /// Makes the available additional databases copy the first database's drains now, so that the next status shows the change. A
 /// database copies them after each probe of its zone, so this starts a probe and waits for it for a limited time.
-async fn follow(admin: &Admin, first: &Database, name: &str) {
-    first.stores.follow().await;
+async fn follow(admin: &Admin, services: &Services, name: &str) {
+    services.stores.follow().await;
     let mut probes = Vec::new();
-    for database in &first.additional {
+    for database in &services.additional {
         if database.store.outage().is_none()
             && let Ok((_, state)) = find(admin, database, name)
         {
@@ -97,17 +97,17 @@ async fn follow(admin: &Admin, first: &Database, name: &str) {
 
 /// Returns whether the server was being drained.
 async fn cancel(admin: &Admin, name: &str, server: &str, is_dry_run: bool) -> ApiResult<bool> {
-    let first = admin.database()?;
+    let services = admin.services()?;
     if is_dry_run {
-        follow(admin, first, name).await;
-        return Ok(cluster(admin, first, name)?.drains().iter().any(|drain| drain.server == server));
+        follow(admin, services, name).await;
+        return Ok(cluster(admin, &services.first, name)?.drains().iter().any(|drain| drain.server == server));
     }
     let cancel = async {
-        let cluster = cluster(admin, first, name)?;
-        first.store.accept_shared_disks(server, false).await?;
+        let cluster = cluster(admin, &services.first, name)?;
+        services.first.store.accept_shared_disks(server, false).await?;
         cluster.cancel_drain(server).await.map_err(failed)
     };
-    change_followed(|| follow(admin, first, name), cancel).await
+    change_followed(|| follow(admin, services, name), cancel).await
 }
 
 /// The data whose shards would end up on fewer disks. `None` if counting it takes too long.
@@ -151,14 +151,18 @@ fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Optio
 
 /// Lets the erasure-coded storage classes accept shared disks, so that `zone wait` accepts them too. Returns the classes that did
 /// not accept them before.
-async fn accept_in_classes(author: &Author, database: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
-    let _guard = database.directory.lock().await;
-    let layouts = database.store.class_layouts().await?;
+async fn accept_in_classes(author: &Author, services: &Services, is_dry_run: bool) -> ApiResult<Vec<String>> {
+    let _guard = services.directory.lock().await;
+    let layouts = services.first.store.class_layouts().await?;
     let mut changed = Vec::new();
     let strict = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: false };
     for class in StorageClass::ALL.into_iter().filter(|class| layouts.get(*class) == strict) {
         if !is_dry_run {
-            database.store.set_class_layout(author, class, StorageClassRecord { accepts_shared_disks: true, ..strict }).await?;
+            services
+                .first
+                .store
+                .set_class_layout(author, class, StorageClassRecord { accepts_shared_disks: true, ..strict })
+                .await?;
         }
         changed.push(class.name().to_owned());
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use cairn_admin_api::{EncryptionStatus, FailureCode, InTenant, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, endpoints};
 use cairn_engines::clustered::record_master_key;
-use cairn_engines::master_key::WRAPPED_SINCE;
 use cairn_store::administration::Tenant;
 use cairn_store::api::{Author, StoreSettings};
 use cairn_store::directory::find_tenant;
@@ -16,45 +15,45 @@ use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
 use crate::views::{iso8601, list_of};
-use crate::{Admin, Database};
+use crate::{Admin, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetEncryption()| status(&context.admin).await)
         .on(async |context, endpoints::SetEncryption(body)| {
-            context.database()?.store.encrypt_new_objects(&context.author, body.encrypt_new_objects).await?;
+            context.services()?.first.store.encrypt_new_objects(&context.author, body.encrypt_new_objects).await?;
             status(&context.admin).await
         })
         .on(async |context, endpoints::RotateMasterKey(_)| rotate(&context.author, &context.admin).await)
         .on(async |context, endpoints::RewrapMasterKeys(body)| vault::rewrap(&context.admin, body).await)
         .on(async |context, endpoints::ConfirmMasterKeyBackup(_)| {
             vault::verify(&context.admin).await?;
-            context.database()?.store.confirm_master_key_backup(&context.author).await?;
+            context.services()?.first.store.confirm_master_key_backup(&context.author).await?;
             status(&context.admin).await
         })
         .on(async |context, endpoints::DestroyMasterKey(id)| destroy(&context.admin, &id).await)
         .on(async |context, endpoints::ListKmsKeys(query)| {
-            let store = &context.database()?.store;
+            let store = &context.services()?.first.store;
             let query = &query;
             let tenant = find_tenant(store, query.tenant.as_deref()).await?;
             let page = store.list_named_keys(tenant.id, query.after.as_deref(), query.limit.0).await?;
             Ok(list_of(page, |key| key.name.clone(), |key| kms_key(key, &tenant)))
         })
         .on(async |context, endpoints::CreateKmsKey(body)| {
-            let store = &context.database()?.store;
+            let store = &context.services()?.first.store;
             let tenant = find_tenant(store, body.tenant.as_deref()).await?;
             Ok(kms_key(store.create_named_key(&context.author, tenant.id, &body.name, wall_time()).await?, &tenant))
         })
         .on(async |context, endpoints::RotateKmsKey(name, query, _)| {
-            let store = &context.database()?.store;
+            let store = &context.services()?.first.store;
             let tenant = find_tenant(store, query.tenant.as_deref()).await?;
             Ok(kms_key(store.rotate_named_key(&context.author, tenant.id, &name, wall_time()).await?, &tenant))
         })
         .on(async |context, endpoints::DisableKmsKey(name, query, _)| {
-            enable(&context.author, context.database()?, &name, query, false).await
+            enable(&context.author, context.services()?, &name, query, false).await
         })
         .on(async |context, endpoints::EnableKmsKey(name, query, _)| {
-            enable(&context.author, context.database()?, &name, query, true).await
+            enable(&context.author, context.services()?, &name, query, true).await
         })
 }
 
@@ -70,16 +69,16 @@ fn kms_key(key: NamedKey, tenant: &Tenant) -> KmsKey {
     }
 }
 
-async fn enable(author: &Author, database: &Database, name: &str, query: InTenant, enabled: bool) -> ApiResult<KmsKey> {
-    let store = &database.store;
+async fn enable(author: &Author, services: &Services, name: &str, query: InTenant, enabled: bool) -> ApiResult<KmsKey> {
+    let store = &services.first.store;
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
     Ok(kms_key(store.enable_named_key(author, tenant.id, name, enabled).await?, &tenant))
 }
 
 async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
-    let database = admin.database()?;
-    let store = &database.store;
-    let file = &database.backend.file_keys;
+    let services = admin.services()?;
+    let store = &services.first.store;
+    let file = &services.first.backend.file_keys;
     let keys = store.master_keys().await?;
     let setting: Option<StoreEncryptionRecord> = store.setting("").await?;
     let ids: BTreeSet<_> = keys.held.iter().chain(keys.in_use.keys()).chain([&keys.current]).collect();
@@ -101,7 +100,7 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
             access_keys: used.access_keys,
             key_versions: used.key_versions,
             in_file: file.contains(*id).then_some(form),
-            shares: database.backend.key_shares.as_ref().map(|shares| shares.share_count(*id)),
+            shares: services.first.backend.key_shares.as_ref().map(|shares| shares.share_count(*id)),
         });
     }
     master_keys.sort_by_key(|key| key.state);
@@ -118,17 +117,16 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
 async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     // The store must not move to a key that no gateway can start with.
     vault::verify(admin).await?;
-    let first_database = admin.database()?;
-    let store = &first_database.store;
-    store.check_rotation().await?;
-    let to = prepare_next_key(first_database).await?;
+    let services = admin.services()?;
+    let store = &services.first.store;
+    let to = prepare_next_key(services).await?;
     let incomplete = |mut error: ApiError| {
         error.message += " The rotation may be incomplete: run `cairn admin master-key rotate` again.";
         error
     };
-    if first_database.backend.key_shares.is_none() {
+    if services.first.backend.key_shares.is_none() {
         // Record the new key in every database before the rotation, so that a gateway without that key can no longer start.
-        for database in first_database.databases() {
+        for database in services.databases() {
             record_master_key(database.catalog.notes(), to).await.map_err(|error| incomplete(ApiError::unavailable(error.0)))?;
         }
     }
@@ -139,24 +137,19 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
 /// Returns the master key that a rotation switches to: the current key if an earlier rotation is unfinished, a newly generated
 /// key in an embedded store without Vault, and otherwise a spare key. An embedded store makes sure that the spare key has its
 /// copies.
-async fn prepare_next_key(database: &Database) -> ApiResult<MasterKeyId> {
-    let store = &database.store;
-    let file = &database.backend.file_keys;
+async fn prepare_next_key(services: &Services) -> ApiResult<MasterKeyId> {
+    let store = &services.first.store;
+    let file = &services.first.backend.file_keys;
     let keys = store.master_keys().await?;
     let is_unfinished = keys.in_use.keys().any(|id| keys.retired.contains(id));
     if is_unfinished {
         return Ok(keys.current);
     }
-    if let Some(shares) = &database.backend.key_shares {
-        if !file.has_wrapped() {
-            // Generate a key instead of using a spare one, which may be left from a crash and lack a share (C4).
-            return shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0));
-        }
-        if store.format_status().await?.format < WRAPPED_SINCE {
-            let message = "the previous release cannot start an embedded store whose master key Vault wraps. Run `cairn admin \
-                           upgrade finalize-format --apply` first. Nothing was changed.";
-            return Err(ApiError::new(FailureCode::InUse, message));
-        }
+    if let Some(shares) = &services.first.backend.key_shares
+        && !file.has_wrapped()
+    {
+        // Generate a key instead of using a spare one, which may be left from a crash and lack a share (C4).
+        return shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0));
     }
     // Once Vault wraps a key, a rotation never selects or generates one that is on a disk in the clear (K1).
     let is_eligible = |id| file.is_wrapped(id) || !file.has_wrapped();
@@ -170,15 +163,15 @@ async fn prepare_next_key(database: &Database) -> ApiResult<MasterKeyId> {
              gateway, restart them all, and rotate again. Nothing was changed."
         }));
     };
-    if let Some(shares) = &database.backend.key_shares {
+    if let Some(shares) = &services.first.backend.key_shares {
         shares.ensure_copies(spare).await.map_err(|error| ApiError::unavailable(error.0))?;
     }
     Ok(spare)
 }
 
 async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
-    let database = admin.database()?;
-    let keys = database.store.master_keys().await?;
+    let services = admin.services()?;
+    let keys = services.first.store.master_keys().await?;
     let Some(id) = keys.held.iter().copied().find(|held| held.to_string().eq_ignore_ascii_case(id.trim())) else {
         return Err(ApiError::not_found("there is no such master key; `cairn admin master-key status` lists them"));
     };
@@ -186,8 +179,8 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
         let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first. Nothing was changed.");
         return Err(ApiError::new(FailureCode::InUse, message));
     }
-    let is_in_file = database.backend.file_keys.contains(id);
-    let destroyable_shares = if is_in_file { None } else { database.backend.key_shares.as_ref() };
+    let is_in_file = services.first.backend.file_keys.contains(id);
+    let destroyable_shares = if is_in_file { None } else { services.first.backend.key_shares.as_ref() };
     let Some(shares) = destroyable_shares else {
         return Err(ApiError::invalid(format!(
             "master key {id} is unused, but Cairn does not change the master key file. Remove the key's line on every gateway once \
@@ -195,6 +188,6 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
              then."
         )));
     };
-    shares.destroy_key(&database.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
+    shares.destroy_key(&services.first.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
     status(admin).await
 }

@@ -11,7 +11,7 @@ use cairn_store::directory::{default_account, find_tenant};
 use cairn_store::entities::{Edit, Entities, Entity, Refusal};
 use cairn_types::records::{EntityKind, EntityRecord};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
@@ -19,27 +19,29 @@ use crate::views::{iso8601, next_position};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListEntities(kind, query)| list(&context.database()?.store, parse(&kind)?, query).await)
+        .on(async |context, endpoints::ListEntities(kind, query)| {
+            list(&context.services()?.first.store, parse(&kind)?, query).await
+        })
         .on(async |context, endpoints::CreateEntity(kind, query, body)| {
-            create(&context.author, context.database()?, parse(&kind)?, query, body).await
+            create(&context.author, context.services()?, parse(&kind)?, query, body).await
         })
         .on_read(async |context, endpoints::GetEntity(kind, name, query)| {
-            let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
-            detailed(context.database()?, entities, entities.find(parse(&kind)?, &name).await?).await
+            let entities = of_tenant(&context.services()?.first.store, query.tenant.as_deref()).await?;
+            detailed(context.services()?, entities, entities.find(parse(&kind)?, &name).await?).await
         })
         .on(async |context, endpoints::ChangeEntity(kind, name, query, body)| {
-            let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
+            let entities = of_tenant(&context.services()?.first.store, query.tenant.as_deref()).await?;
             let is_expected = |old: &EntityRecord| context.precondition.holds(&revision(old));
             let changed = entities.edit_if(&context.author, parse(&kind)?, &name, &edits(body), wall_time(), is_expected).await?;
-            detailed(context.database()?, entities, changed).await
+            detailed(context.services()?, entities, changed).await
         })
         .on(async |context, endpoints::CheckEntityChange(kind, name, query, body)| {
-            let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
+            let entities = of_tenant(&context.services()?.first.store, query.tenant.as_deref()).await?;
             entities.check_edits(parse(&kind)?, &name, &edits(body), wall_time()).await?;
             Ok(Empty {})
         })
         .on(async |context, endpoints::DeleteEntity(kind, name, query)| {
-            delete(&context.author, &context.database()?.store, parse(&kind)?, &name, query).await
+            delete(&context.author, &context.services()?.first.store, parse(&kind)?, &name, query).await
         })
 }
 
@@ -120,7 +122,7 @@ fn statement_warnings(text: &str) -> Vec<String> {
     Policy::parse(text, PolicyKind::Identity).map_or_default(|policy| policy.statement_warnings())
 }
 
-async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {
+async fn detailed(services: &Services, entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {
     let mut used_by = Vec::new();
     if found.record.kind == EntityKind::User {
         used_by.extend(entities.keys(found.id).await?.iter().map(|key| format!("key {}", key.access_key_id)));
@@ -130,7 +132,7 @@ async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) ->
         used_by.extend(entities.all(kind, Some(found.id)).await?.iter().map(|holder| format!("{kind} {}", holder.record.name)));
     }
     let mut view = views(entities, vec![found], true).await?.pop().unwrap_or_default();
-    if database.endpoints.sees_only_proxies {
+    if services.endpoints.sees_only_proxies {
         for document in &mut view.documents {
             if let Some(text) = &document.text
                 && let Ok(policy) = Policy::parse(text, PolicyKind::Identity)
@@ -154,18 +156,18 @@ async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResul
 
 async fn create(
     author: &Author,
-    database: &Database,
+    services: &Services,
     kind: EntityKind,
     query: InTenant,
     change: EntityChange,
 ) -> ApiResult<api::Entity> {
-    let store = &*database.store;
+    let store = &*services.first.store;
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
     let entities = store.entities_of(tenant.id);
     let account = default_account(store, &tenant).await?.id;
     let record = EntityRecord::new(kind, "", account, wall_time());
     let created = entities.create(author, record, &edits(change)).await?;
-    detailed(database, entities, created).await
+    detailed(services, entities, created).await
 }
 
 async fn delete(author: &Author, store: &Store, kind: EntityKind, name: &str, query: EntityRemoval) -> ApiResult<Empty> {

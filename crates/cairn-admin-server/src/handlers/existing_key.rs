@@ -13,7 +13,7 @@ use cairn_types::Now;
 use cairn_types::records::{Grant, GrantScope, KeyScopeRecord};
 
 use super::bucket_policy;
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 
 const PAGE: u32 = 1000;
@@ -22,7 +22,7 @@ const EXPIRY_ROUNDING_MS: u64 = 1000;
 
 /// Fails with `Exists` if the key exists as requested, and with `InUse` if another one has its ID or its description, or
 /// if the key was deleted (K6).
-pub(super) async fn check_missing(author: &Author, database: &Database, request: &KeyRequest, actor: &Actor) -> ApiResult<()> {
+pub(super) async fn check_missing(author: &Author, services: &Services, request: &KeyRequest, actor: &Actor) -> ApiResult<()> {
     if request.credentials.is_none() && request.description.trim().is_empty() {
         return Err(ApiError::invalid("the description identifies an existing key, so it must not be empty"));
     }
@@ -30,14 +30,14 @@ pub(super) async fn check_missing(author: &Author, database: &Database, request:
     if request.grants.len() > GRANTS_MAX {
         return Ok(());
     }
-    let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
+    let tenant = find_tenant(&services.first.store, request.tenant.as_deref()).await?;
     let description = &request.description;
     let is_generated = request.credentials.is_none();
     // The record is written after the key and read before it, so a key that another copy of the script creates is never missed.
-    let has_had_key = is_generated && database.directory.script_has_had_key(tenant.id, description, actor).await?;
-    let Some(key) = find(database, &tenant, request, actor).await? else {
+    let has_had_key = is_generated && services.directory.script_has_had_key(tenant.id, description, actor).await?;
+    let Some(key) = find(services, &tenant, request, actor).await? else {
         if let Some(given) = &request.credentials
-            && database.directory.has_key(&given.access_key_id).await?
+            && services.directory.has_key(&given.access_key_id).await?
         {
             return Err(conflict(&given.access_key_id, &format!("is not a key of the tenant {}", tenant.name)));
         }
@@ -53,10 +53,10 @@ pub(super) async fn check_missing(author: &Author, database: &Database, request:
         return Ok(());
     };
     if is_generated && !has_had_key {
-        database.directory.record_key_of_script(author, tenant.id, description, actor).await;
+        services.directory.record_key_of_script(author, tenant.id, description, actor).await;
     }
     let id = &key.access_key_id;
-    Err(match difference(database, &tenant, request, &key).await? {
+    Err(match difference(services, &tenant, request, &key).await? {
         Some(difference) => conflict(id, difference),
         None => ApiError::new(FailureCode::Exists, format!("the key {id} already exists. Nothing was changed.")),
     })
@@ -69,7 +69,7 @@ fn conflict(id: &str, difference: &str) -> ApiError {
 
 /// Finds the key with the request's access key ID or, if the request has none, with its description. Considers only the keys that
 /// the actor may list (K4). If several match, as after a rotation, the newest key is the one in use.
-async fn find(database: &Database, tenant: &Tenant, request: &KeyRequest, actor: &Actor) -> ApiResult<Option<AccessKeyInfo>> {
+async fn find(services: &Services, tenant: &Tenant, request: &KeyRequest, actor: &Actor) -> ApiResult<Option<AccessKeyInfo>> {
     let account = if actor.reach == Reach::OwnKeys { request.account.clone() } else { None };
     let filter = KeyFilter { tenant: Some(tenant.name.to_string()), account, ..KeyFilter::default() };
     let is_meant = |key: &AccessKeyInfo| match &request.credentials {
@@ -79,7 +79,7 @@ async fn find(database: &Database, tenant: &Tenant, request: &KeyRequest, actor:
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let page = database.directory.list_keys(&filter, after, PAGE, actor).await?;
+        let page = services.directory.list_keys(&filter, after, PAGE, actor).await?;
         found.extend(page.keys.into_iter().filter(is_meant));
         after = page.next;
         if after.is_none() {
@@ -89,13 +89,13 @@ async fn find(database: &Database, tenant: &Tenant, request: &KeyRequest, actor:
 }
 
 async fn difference(
-    database: &Database,
+    services: &Services,
     tenant: &Tenant,
     request: &KeyRequest,
     key: &AccessKeyInfo,
 ) -> ApiResult<Option<&'static str>> {
     if let Some(given) = &request.credentials
-        && !database.directory.has_credentials(given).await?
+        && !services.directory.has_credentials(given).await?
     {
         return Ok(Some("has another secret"));
     }
@@ -106,7 +106,7 @@ async fn difference(
             NamedScope::Store => GrantScope::Store,
             NamedScope::Tenant => GrantScope::Tenant,
             NamedScope::Bucket(name) => {
-                let bucket = find_bucket(&database.store, tenant, name).await?;
+                let bucket = find_bucket(&services.first.store, tenant, name).await?;
                 owns_granted_bucket |= bucket.owner == key.account;
                 GrantScope::Bucket(bucket.id)
             }
@@ -114,7 +114,7 @@ async fn difference(
         grants.push(Grant { scope, access: grant.access });
     }
     let has_account = match &request.account {
-        Some(account) => find_account(&database.store, tenant, account).await?.id == key.account,
+        Some(account) => find_account(&services.first.store, tenant, account).await?.id == key.account,
         // If the request names no account, a new key gets the account of its user, the owner of one of its buckets, or `root`.
         None => key.user.is_some() || owns_granted_bucket || key.account_name == "root",
     };
@@ -129,7 +129,7 @@ async fn difference(
     } else if key.is_user_disabled {
         Some("its user is disabled")
     } else {
-        expiry_difference(key, request.expires, database.directory.now().await?)
+        expiry_difference(key, request.expires, services.directory.now().await?)
     })
 }
 

@@ -16,14 +16,14 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ExplainAccess(query)| explain(&context.admin, query, context.caller.is_confined()).await)
 }
 
 pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> ApiResult<AccessExplanation> {
-    let database = admin.database()?;
+    let services = admin.services()?;
     let s3 = admin.s3.get().and_then(Weak::upgrade).ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let action = action(&query)?;
     let bucket = query.bucket.as_deref().unwrap_or_default();
@@ -35,9 +35,9 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
     let client = client(&query)?;
     let headers = headers(&query)?;
     let tags = pairs(query.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?;
-    let (access_key, tenant) = find_client(database, &query, wall_time(), is_confined).await?;
+    let (access_key, tenant) = find_client(services, &query, wall_time(), is_confined).await?;
     if let Some(name) = &query.user
-        && !database.store.entities_of(tenant).find(EntityKind::User, name).await?.record.enabled
+        && !services.first.store.entities_of(tenant).find(EntityKind::User, name).await?.record.enabled
     {
         let cause = Cause::new("user-disabled", "the user is disabled".to_owned());
         let error = Some(&code::INVALID_ACCESS_KEY_ID);
@@ -51,7 +51,7 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
         if version_id.is_some_and(|text| VersionId::parse_any(text).is_none_or(|id| !bucket.accepts(id))) {
             return Err(ApiError::invalid("a version ID is null or 32 hexadecimal digits"));
         }
-        explanation.notes.extend(database.policy_warnings(bucket).await?);
+        explanation.notes.extend(services.policy_warnings(bucket).await?);
     }
     Ok(view(action, explanation))
 }
@@ -138,27 +138,27 @@ fn pairs(lines: Option<&str>, separator: char, problem: &str) -> ApiResult<Vec<(
 
 /// Returns the client's credentials, and the tenant in which to find the bucket.
 async fn find_client(
-    database: &Database,
+    services: &Services,
     query: &AccessQuery,
     now: WallTime,
     is_confined: bool,
 ) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
-    let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
+    let tenant = find_tenant(&services.first.store, query.tenant.as_deref()).await?;
     let is_usable = |key: &Arc<AccessKey>| {
         let is_own = key.tenant == tenant.id && key.grants.iter().all(|grant| grant.scope != GrantScope::Store);
         !key.has_expired(now) && (is_own || !is_confined)
     };
     let key = match (query.access_key_id.as_deref(), query.role.as_deref(), query.user.as_deref()) {
         (None, None, None) => return Ok((None, tenant.id)),
-        (Some(id), None, None) => database.objects.credentials().key(id, now).await?.ok().filter(is_usable).ok_or_else(|| {
+        (Some(id), None, None) => services.objects.credentials().key(id, now).await?.ok().filter(is_usable).ok_or_else(|| {
             ApiError::not_found(
                 "there is no such key, or it has expired, or it or its user is disabled, so all its requests are refused; see \
                  `cairn admin key list`. For temporary credentials, name their key or role.",
             )
         })?,
-        (None, None, Some(name)) => Arc::new(database.store.entities_of(tenant.id).key_like_those_of(name).await?),
+        (None, None, Some(name)) => Arc::new(services.first.store.entities_of(tenant.id).key_like_those_of(name).await?),
         (None, Some(name), None) => {
-            let role = database.objects.credentials().role(tenant.name.as_str(), name).await?;
+            let role = services.objects.credentials().role(tenant.name.as_str(), name).await?;
             let role = role.ok_or_else(|| {
                 ApiError::not_found(format!("the tenant {} has no role {name:?}; see `cairn admin role list`", tenant.name))
             })?;

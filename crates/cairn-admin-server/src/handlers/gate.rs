@@ -3,21 +3,21 @@
 use cairn_admin_api::{PromotionGate, PromotionGateState};
 use cairn_catalog::postgres::{Coverage, PostgresSettings, Protection};
 
-use crate::{Admin, ApiError, ApiResult, Database, Mode};
+use crate::{Admin, ApiError, ApiResult, Database, Mode, Services};
 
 /// The gate of each database. A gateway that has started during an outage has no open database, and asks the witnesses.
 pub async fn all(admin: &Admin) -> Vec<PromotionGate> {
-    if let Ok(first) = admin.database() {
-        return first.databases().filter_map(of).collect();
+    if let Ok(services) = admin.services() {
+        return services.databases().filter_map(of).collect();
     }
     let reads: Vec<_> = admin.catalog_settings.get().into_iter().flatten().map(PostgresSettings::gate).collect();
     futures::future::join_all(reads).await.into_iter().map(|state| view(Protection::of(state, None))).collect()
 }
 
-/// Like [`Admin::database`], but the error also says which server the store waits for.
-pub(super) async fn open_database(admin: &Admin) -> ApiResult<&Database> {
-    if let Ok(first) = admin.database() {
-        return Ok(first);
+/// Like [`Admin::services`], but the error also says which server the store waits for.
+pub(super) async fn open_services(admin: &Admin) -> ApiResult<&Services> {
+    if let Ok(services) = admin.services() {
+        return Ok(services);
     }
     let gates = all(admin).await;
     let mut lines = vec![admin.starting()];

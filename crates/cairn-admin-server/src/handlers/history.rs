@@ -8,7 +8,7 @@ use cairn_store::history::{Change, Detail, Gap, HistoryQuery, STORE_ADMINISTRATO
 use cairn_types::WallTime;
 use cairn_types::records::{Caller, DroppedRecord, Effect};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
@@ -20,11 +20,11 @@ const POLICY_NAMES: [&str; 2] =
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ListBucketHistory(name, filter)| {
-        Box::pin(get(context.database()?, &name, filter, context.caller.is_confined())).await
+        Box::pin(get(context.services()?, &name, filter, context.caller.is_confined())).await
     })
 }
 
-async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined: bool) -> ApiResult<BucketHistory> {
+async fn get(services: &Services, name: &str, filter: HistoryFilter, is_confined: bool) -> ApiResult<BucketHistory> {
     let HistoryFilter { tenant, key, prefix, only, access_key_id, since, after, limit } = filter;
     let access_key_id = access_key_id.map(|id| id.trim().to_owned());
     if access_key_id.as_deref() == Some("") {
@@ -46,18 +46,21 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
     let from = after.map(|text| text.parse()).transpose();
     let from = from.map_err(|()| ApiError::invalid("`after` must be the `next` value of the previous response"))?;
     let bucket = name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
-    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
+    let tenant = find_tenant(&services.first.store, tenant.as_deref()).await?;
     let since = WallTime(since.as_millis() as u64);
     let limit = limit.0 as usize;
     let query = HistoryQuery { tenant: tenant.id, bucket, selection, access_key_id, since, from, limit };
 
     let is_first_page = from.is_none();
-    let coverage = if is_first_page { Some(database.history.settle(&query).await?) } else { None };
-    let page = database.history.page(&query).await?;
+    let coverage = if is_first_page { Some(services.history.settle(&query).await?) } else { None };
+    let page = services.history.page(&query).await?;
     // A misspelled name must not read as a bucket in which nothing was deleted.
-    if is_first_page && page.changes.is_empty() && bucket_by_name(&database.store, tenant.id, &query.bucket).await?.is_none() {
+    if is_first_page
+        && page.changes.is_empty()
+        && bucket_by_name(&services.first.store, tenant.id, &query.bucket).await?.is_none()
+    {
         let any = HistoryQuery { selection: Selection::All, access_key_id: None, since: WallTime::default(), limit: 1, ..query };
-        if database.history.page(&any).await?.changes.is_empty() {
+        if services.history.page(&any).await?.changes.is_empty() {
             return Err(ApiError::not_found(format!("the tenant {} has no bucket {name}, and no history of one", tenant.name)));
         }
     }
@@ -131,10 +134,6 @@ fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
         format!("the size limit has removed changes that {name} made{place}{key}: {count} between {first} and {last}{from}")
     };
     let (cause, message) = match gap {
-        Gap::NotFinalized => (
-            "not-finalized",
-            "the upgrade is not finalized, so changes may be missing that a gateway of an older release made".to_owned(),
-        ),
         Gap::OlderRelease(time) => (
             "older-release",
             format!(

@@ -13,16 +13,13 @@ use cairn_admin_api::{FailureCode, IdentityImport, IdentitySource, NewIdentityIm
 use cairn_policy::foreign::{self, ForeignExport};
 use cairn_store::administration::{AccessKeyInfo, Credentials, Tenant};
 use cairn_store::api::Author;
-use cairn_store::directory::{find_tenant, has_format_4};
+use cairn_store::directory::find_tenant;
 use cairn_store::entities::Entity;
-use cairn_types::records::EntityKind;
+use cairn_types::records::{EntityKind, KeyIssuer};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-
-/// What precedes the name of the source in a key's creator.
-const CREATOR: &str = "import ";
 
 /// An entity's kind, and its name in lower case.
 type EntityName = (EntityKind, String);
@@ -32,17 +29,17 @@ fn entity_name(kind: EntityKind, name: &str) -> EntityName {
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::ImportIdentities(body)| import(&context.author, context.database()?, body).await)
+    routes.on(async |context, endpoints::ImportIdentities(body)| import(&context.author, context.services()?, body).await)
 }
 
 /// One import, and the tenant as it was when the import started.
 struct Import<'a> {
-    database: &'a Database,
+    services: &'a Services,
     tenant: Tenant,
     /// `MinIO` or `SeaweedFS`.
     product: &'static str,
-    /// The name of the source. `None` before store format 4, which has no users and records no source.
-    source: Option<String>,
+    /// The name of the source.
+    source: String,
     sync: bool,
     entities: BTreeMap<EntityName, Entity>,
     keys: BTreeMap<String, AccessKeyInfo>,
@@ -50,21 +47,15 @@ struct Import<'a> {
     shared_keys: BTreeSet<String>,
 }
 
-async fn import(author: &Author, database: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
+async fn import(author: &Author, services: &Services, request: NewIdentityImport) -> ApiResult<IdentityImport> {
     let NewIdentityImport { export, tenant, root_user, dry_run, sync, source } = request;
-    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
+    let tenant = find_tenant(&services.first.store, tenant.as_deref()).await?;
     let product = if matches!(export, IdentitySource::Minio(_)) { "MinIO" } else { "SeaweedFS" };
     // Thousands of policies would hold up the requests that share this thread.
     let export = tokio::task::spawn_blocking(move || translate(&export, root_user.as_deref())).await;
     let mut export = export.map_err(|_| ApiError::new(FailureCode::Internal, "the translation failed"))??;
-    let mut import = Import::read(database, tenant, product, sync, &export).await?;
-    if has_format_4(&database.store).await? {
-        import.source = Some(import.choose_source(source, &export)?);
-    } else if sync || source.is_some() {
-        let message =
-            "a sync and a source need store format 4; run `cairn admin upgrade finalize-format --apply`. Nothing was changed.";
-        return Err(ApiError::new(FailureCode::InUse, message));
-    }
+    let mut import = Import::read(services, tenant, product, sync, &export).await?;
+    import.source = import.choose_source(source, &export)?;
     import.keep_disabled_users(&mut export).await?;
     let mut entities = import.plan_entities(&export);
     let mut keys = import.plan_keys(export.identities, &entities).await?;
@@ -92,26 +83,26 @@ fn translate(export: &IdentitySource, root_user: Option<&str>) -> ApiResult<Fore
 }
 
 fn source_of(key: &AccessKeyInfo) -> Option<&str> {
-    key.details.origin.creator.as_deref()?.strip_prefix(CREATOR)
+    if let KeyIssuer::Import { source, .. } = &key.issuer { source.as_deref() } else { None }
 }
 
 impl<'a> Import<'a> {
     async fn read(
-        database: &'a Database,
+        services: &'a Services,
         tenant: Tenant,
         product: &'static str,
         sync: bool,
         export: &ForeignExport,
     ) -> ApiResult<Self> {
-        let store = &database.store;
+        let store = &services.first.store;
         let mut shared_keys = BTreeSet::new();
-        let keys = database.directory.all_keys(Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
+        let keys = services.directory.all_keys(Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
         let keys: BTreeMap<_, _> = keys.collect();
         for identity in &export.identities {
             if let Some(id) = &identity.access_key_id
                 && keys.contains_key(id)
                 && let Ok(credentials) = Credentials::existing(id, &identity.secret.0)
-                && database.directory.has_credentials(&credentials).await?
+                && services.directory.has_credentials(&credentials).await?
             {
                 shared_keys.insert(id.clone());
             }
@@ -121,12 +112,12 @@ impl<'a> Import<'a> {
             all.extend(store.entities_of(tenant.id).all(kind, None).await?);
         }
         let entities = all.into_iter().map(|entity| (entity_name(entity.record.kind, &entity.record.name), entity)).collect();
-        Ok(Self { database, tenant, product, source: None, sync, entities, keys, shared_keys })
+        Ok(Self { services, tenant, product, source: String::new(), sync, entities, keys, shared_keys })
     }
 
     /// Treats the users that an administrator has disabled here as disabled at the source too, so that no sync enables them (K6).
     async fn keep_disabled_users(&self, export: &mut ForeignExport) -> ApiResult<()> {
-        let entities = self.database.store.entities_of(self.tenant.id);
+        let entities = self.services.first.store.entities_of(self.tenant.id);
         let users = entities.disabled_by_administrator(self.entities.values().collect()).await?;
         let names: BTreeSet<_> = users.iter().map(|user| entity_name(user.record.kind, &user.record.name)).collect();
         for entity in export.entities.iter_mut().filter(|entity| entity.enabled) {
@@ -193,17 +184,17 @@ impl<'a> Import<'a> {
 
     /// Whether a key is from an import of this product before store format 4.
     fn is_from_older_import(&self, key: &AccessKeyInfo) -> bool {
-        key.details.origin.creator.is_none() && self.is_of_product(key)
+        source_of(key).is_none() && self.is_of_product(key)
     }
 
     fn is_of_product(&self, key: &AccessKeyInfo) -> bool {
-        key.description.starts_with(&format!("Imported from {}: ", self.product))
+        matches!(&key.issuer, KeyIssuer::Import { product, .. } if product == self.product)
     }
 
     /// Whether this import may change or revoke a key. Only a sync may, and only if the key is from the same source. A key that
     /// was imported before store format 4 has no source, and must instead have the same secret as in the export.
     fn may_change(&self, key: &AccessKeyInfo) -> bool {
         let is_adopted = self.is_from_older_import(key) && self.shared_keys.contains(&key.access_key_id);
-        self.sync && (is_adopted || source_of(key) == self.source.as_deref())
+        self.sync && (is_adopted || source_of(key) == Some(&self.source))
     }
 }

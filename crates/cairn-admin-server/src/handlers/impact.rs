@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Amount, FailureCode, FailureReason, Figures, STILL_COUNTING};
+use cairn_admin_api::{Amount, FailureCode, FailureReason, Figures};
 use cairn_catalog::ListIncomplete;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
 
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Database, Mode, views};
+use crate::{Admin, Database, Mode, Services, views};
 
 /// How long a request waits for the probes, and then for a count. After a timeout, the count continues in the background.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -18,8 +18,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(20);
 pub type Loss<'a> = (&'a Database, Option<Vec<u32>>);
 
 /// Probes every cluster, so that a decision covers the failures of the last seconds.
-pub async fn refresh(first: &Database) -> ApiResult<()> {
-    let states = first.databases().flat_map(|database| match &database.backend.form {
+pub async fn refresh(services: &Services) -> ApiResult<()> {
+    let states = services.databases().flat_map(|database| match &database.backend.form {
         Mode::Clusters { states, .. } => &states[..],
         Mode::Directories(_) => &[],
     });
@@ -37,16 +37,16 @@ async fn count(zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures
 }
 
 /// The error of a request whose scan continues in the background. Every client takes it for a failure, and may repeat it.
-pub fn still_counting(first: &Database, subject: &str) -> ApiError {
-    if first.store.replicator().are_previews_paused() {
+pub fn still_counting(services: &Services, subject: &str) -> ApiError {
+    if services.first.store.replicator().are_previews_paused() {
         return ApiError::unavailable(format!(
             "the job previews is paused, so the gateway cannot finish counting {subject}. Nothing was changed. Run \
              `cairn admin job resume previews`, and repeat the command"
         ));
     }
     let message = format!(
-        "{STILL_COUNTING} {subject}. Nothing was changed. Repeat the command in a few minutes. `cairn admin job list` shows the \
-         progress of the job previews"
+        "the gateway is still counting {subject}. Nothing was changed. Repeat the command in a few minutes. \
+         `cairn admin job list` shows the progress of the job previews"
     );
     ApiError::unavailable(message).with_reason(FailureReason::StillCounting)
 }
@@ -84,7 +84,7 @@ pub async fn check(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>], is_accep
         None => {
             for (database, _) in losses {
                 if !is_redundant(zone, database).await {
-                    return Err(still_counting(admin.database()?, "the data that would be lost"));
+                    return Err(still_counting(admin.services()?, "the data that would be lost"));
                 }
             }
         }

@@ -11,19 +11,19 @@ use crate::error::{ApiError, ApiResult};
 use crate::following::change_followed;
 use crate::routes::Routes;
 use crate::views::problem_of;
-use crate::{Admin, Database};
+use crate::{Admin, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetJobs()| list(&context.admin).await)
-        .on(async |context, endpoints::PauseJob(name)| set_paused(&context.author, context.database()?, &name, true).await)
-        .on(async |context, endpoints::ResumeJob(name)| set_paused(&context.author, context.database()?, &name, false).await)
-        .on(async |context, endpoints::SetJobRate(name, body)| set_rate(&context.author, context.database()?, &name, body).await)
+        .on(async |context, endpoints::PauseJob(name)| set_paused(&context.author, context.services()?, &name, true).await)
+        .on(async |context, endpoints::ResumeJob(name)| set_paused(&context.author, context.services()?, &name, false).await)
+        .on(async |context, endpoints::SetJobRate(name, body)| set_rate(&context.author, context.services()?, &name, body).await)
 }
 
 pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
-    let first = admin.database()?;
-    let listings: Vec<_> = first.stores.all().iter().map(|store| list_one(store)).collect();
+    let services = admin.services()?;
+    let listings: Vec<_> = services.stores.all().iter().map(|store| list_one(store)).collect();
     let mut items = Vec::new();
     for (database, (listed, problem)) in futures::future::join_all(listings).await.into_iter().enumerate() {
         items.extend(listed.into_iter().map(|job| Job { problem: problem.clone(), ..view(admin, database, job) }));
@@ -86,9 +86,9 @@ fn normalized(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace('_', "-")
 }
 
-async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
+async fn set_paused(author: &Author, services: &Services, name: &str, paused: bool) -> ApiResult<JobChange> {
     let name = normalized(name);
-    let statuses = first.store.jobs().statuses();
+    let statuses = services.first.store.jobs().statuses();
     let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
     if !pausable.contains(name.as_str()) {
         let choices = format!("these jobs can be paused: {}", Vec::from_iter(pausable).join(", "));
@@ -98,14 +98,14 @@ async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool)
             ApiError::not_found(format!("there is no job {name:?}; {choices}"))
         });
     }
-    let change = first.store.jobs().set_paused(author, &name, paused).err_into();
-    let changed = change_followed(|| first.stores.follow(), change).await?;
+    let change = services.first.store.jobs().set_paused(author, &name, paused).err_into();
+    let changed = change_followed(|| services.stores.follow(), change).await?;
     Ok(JobChange { name, paused, changed })
 }
 
-async fn set_rate(author: &Author, first: &Database, name: &str, new: NewJobRate) -> ApiResult<JobRateChange> {
+async fn set_rate(author: &Author, services: &Services, name: &str, new: NewJobRate) -> ApiResult<JobRateChange> {
     let name = normalized(name);
-    let current = current_rate(first, &name)?;
+    let current = current_rate(services, &name)?;
     let assigned = match (current.unit, new.bytes_per_second, new.actions_per_second) {
         (_, None, None) => None,
         (JobRateUnit::Bytes, Some(rate), None) if NewJobRate::BYTES.contains(&rate) => Some(rate),
@@ -119,13 +119,13 @@ async fn set_rate(author: &Author, first: &Database, name: &str, new: NewJobRate
             return Err(ApiError::invalid(format!("the job {name} takes 1 to 1,000,000 actions per second; use {command}")));
         }
     };
-    let change = first.store.jobs().set_rate(author, &name, assigned).err_into();
-    let changed = change_followed(|| first.stores.follow(), change).await?;
+    let change = services.first.store.jobs().set_rate(author, &name, assigned).err_into();
+    let changed = change_followed(|| services.stores.follow(), change).await?;
     Ok(JobRateChange { name, rate: JobRate { assigned, ..current }, changed })
 }
 
-fn current_rate(first: &Database, name: &str) -> ApiResult<JobRate> {
-    let statuses = first.store.jobs().statuses();
+fn current_rate(services: &Services, name: &str) -> ApiResult<JobRate> {
+    let statuses = services.first.store.jobs().statuses();
     let rates: BTreeMap<&str, _> = statuses.iter().filter_map(|job| Some((job.name.as_str(), job.rate?))).collect();
     if let Some(rate) = rates.get(name) {
         return Ok(rate_view(*rate));

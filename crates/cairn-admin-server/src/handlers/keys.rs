@@ -9,7 +9,7 @@ use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope, 
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
 use cairn_types::{BucketId, Now, WallTime};
 
-use crate::Database;
+use crate::Services;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::now;
@@ -38,12 +38,12 @@ impl KeyNames {
     }
 
     /// Reads the names that these keys need, unless it has them.
-    pub(super) async fn read(&mut self, database: &Database, keys: &[AccessKeyInfo]) -> ApiResult<()> {
+    pub(super) async fn read(&mut self, services: &Services, keys: &[AccessKeyInfo]) -> ApiResult<()> {
         if keys.iter().any(|key| self.tenants.get(key.tenant).is_none()) {
-            self.tenants = TenantNames::read(&database.store, keys.iter().map(|key| key.tenant)).await?;
+            self.tenants = TenantNames::read(&services.first.store, keys.iter().map(|key| key.tenant)).await?;
         }
         let new: Vec<_> = keys.iter().filter(|key| !self.sign_on_deadlines.contains_key(&key.access_key_id)).collect();
-        let deadlines = database.directory.sign_on_deadlines(&new).await?;
+        let deadlines = services.directory.sign_on_deadlines(&new).await?;
         self.sign_on_deadlines
             .extend(new.iter().map(|key| (key.access_key_id.clone(), deadlines.get(&key.access_key_id).copied())));
         let unread = |grant: &records::Grant| match grant.scope {
@@ -51,22 +51,22 @@ impl KeyNames {
             _ => None,
         };
         let ids: Vec<_> = keys.iter().flat_map(|key| &key.grants).filter_map(unread).collect();
-        let found = database.store.buckets_by_id(&ids).await?;
+        let found = services.first.store.buckets_by_id(&ids).await?;
         self.buckets.extend(ids.iter().map(|id| (*id, found.get(id).map(|bucket| bucket.record.name.to_string()))));
         Ok(())
     }
 
-    pub(super) async fn keys(&mut self, database: &Database, all: Vec<AccessKeyInfo>) -> ApiResult<Vec<Key>> {
-        self.read(database, &all).await?;
+    pub(super) async fn keys(&mut self, services: &Services, all: Vec<AccessKeyInfo>) -> ApiResult<Vec<Key>> {
+        self.read(services, &all).await?;
         let mut keys = Vec::new();
         for found in all {
-            keys.push(self.key(database, found).await?);
+            keys.push(self.key(services, found).await?);
         }
         Ok(keys)
     }
 
-    pub(super) async fn key(&mut self, database: &Database, found: AccessKeyInfo) -> ApiResult<Key> {
-        self.read(database, std::slice::from_ref(&found)).await?;
+    pub(super) async fn key(&mut self, services: &Services, found: AccessKeyInfo) -> ApiResult<Key> {
+        self.read(services, std::slice::from_ref(&found)).await?;
         let mut grants = Vec::new();
         for grant in &found.grants {
             let (scope, bucket) = match grant.scope {
@@ -80,7 +80,7 @@ impl KeyNames {
         let KeyScopeRecord { prefix, no_delete, deletable_prefix, policy } = scope;
         // An expiry that was set in store format 1 has only a deadline in catalog time.
         let expires = match (expires_wall, found.expires) {
-            (None, Some(deadline)) => Some(now(database).await?.date_of(deadline)),
+            (None, Some(deadline)) => Some(now(services).await?.date_of(deadline)),
             (date, _) => date,
         };
         Ok(Key {
@@ -101,6 +101,7 @@ impl KeyNames {
             enabled: found.enabled,
             expires: expires.map(|time| iso8601(time.0)),
             description: found.description,
+            managed_by: Some(found.issuer.into()),
             created: iso8601(found.created_ms),
         })
     }
@@ -108,34 +109,34 @@ impl KeyNames {
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListKeys(query)| list(context.database()?, query, &context.caller).await)
+        .on(async |context, endpoints::ListKeys(query)| list(context.services()?, query, &context.caller).await)
         .on(async |context, endpoints::GetRootKeys()| context.admin.root_keys().await)
-        .on(async |context, endpoints::CreateKey(body)| create(&context.author, context.database()?, body, &context.caller).await)
+        .on(async |context, endpoints::CreateKey(body)| create(&context.author, context.services()?, body, &context.caller).await)
         .on(async |context, endpoints::ExpireKey(id, query, body)| {
-            let database = context.database()?;
+            let services = context.services()?;
             let lifetime = Duration::from_secs(body.seconds);
             let key =
-                database.directory.expire_key(&context.author, name(&id, &query), lifetime, &context.caller.actor()).await?;
-            KeyNames::default().key(database, key).await
+                services.directory.expire_key(&context.author, name(&id, &query), lifetime, &context.caller.actor()).await?;
+            KeyNames::default().key(services, key).await
         })
         .on(async |context, endpoints::RotateKey(id, query, body)| {
-            Box::pin(rotate(&context.author, context.database()?, name(&id, &query), body, &context.caller)).await
+            Box::pin(rotate(&context.author, context.services()?, name(&id, &query), body, &context.caller)).await
         })
         .on(async |context, endpoints::NarrowKey(id, query, body)| {
-            let database = context.database()?;
+            let services = context.services()?;
             let grants = named_grants(body.grants)?;
-            let key = database.directory.narrow_key(&context.author, name(&id, &query), &grants, &context.caller.actor()).await?;
-            KeyNames::default().key(database, key).await
+            let key = services.directory.narrow_key(&context.author, name(&id, &query), &grants, &context.caller.actor()).await?;
+            KeyNames::default().key(services, key).await
         })
         .on(async |context, endpoints::SetKeyState(id, query, body)| {
-            let database = context.database()?;
+            let services = context.services()?;
             // Only enabling takes the directory's lock. Disabling is urgent, and is one commit that depends on no other record.
-            let _guard = if body.enabled { Some(database.directory.lock().await) } else { None };
-            let key = database
+            let _guard = if body.enabled { Some(services.directory.lock().await) } else { None };
+            let key = services
                 .directory
                 .set_key_state(&context.author, name(&id, &query), body.enabled, &context.caller.actor())
                 .await?;
-            KeyNames::default().key(database, key).await
+            KeyNames::default().key(services, key).await
         })
         .on(async |context, endpoints::RevokeKey(id, query)| {
             context.directory()?.revoke_key(&context.author, name(&id, &query), &context.caller.actor()).await?;
@@ -147,17 +148,29 @@ fn name<'a>(id: &'a str, owner: &'a KeyOwner) -> KeyName<'a> {
     KeyName { id, tenant: owner.tenant.as_deref(), account: owner.account.as_deref() }
 }
 
-async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiResult<List<Key>> {
+async fn list(services: &Services, filter: KeyFilter, caller: &Caller) -> ApiResult<List<Key>> {
     let KeyFilter { tenant, account, user, bucket, reaches, created_by_key, description, after, limit } = filter;
     let filter = directory::KeyFilter { tenant, account, user, bucket, reaches, created_by_key, description };
-    let page = database.directory.list_keys(&filter, after, limit.0, &caller.actor()).await?;
-    Ok(List::new(KeyNames::default().keys(database, page.keys).await?, page.next))
+    let page = services.directory.list_keys(&filter, after, limit.0, &caller.actor()).await?;
+    Ok(List::new(KeyNames::default().keys(services, page.keys).await?, page.next))
 }
 
 /// Converts a request to the form that the directory takes.
-pub(super) async fn key_request(database: &Database, request: NewKey) -> ApiResult<KeyRequest> {
-    let NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials, .. } =
-        request;
+pub(super) async fn key_request(services: &Services, request: NewKey) -> ApiResult<KeyRequest> {
+    let NewKey {
+        grants,
+        user,
+        manage_users,
+        own_buckets,
+        scope,
+        expires,
+        tenant,
+        account,
+        description,
+        managed_by,
+        credentials,
+        ..
+    } = request;
     Ok(KeyRequest {
         tenant,
         account,
@@ -166,38 +179,39 @@ pub(super) async fn key_request(database: &Database, request: NewKey) -> ApiResu
         manages_users: manage_users,
         own_buckets,
         scope: stored_scope(scope),
-        expires: if let Some(text) = expires { Some(deadline(now(database).await?, &text)?) } else { None },
+        expires: if let Some(text) = expires { Some(deadline(now(services).await?, &text)?) } else { None },
         description: description.unwrap_or_default(),
+        issuer: managed_by.map(Into::into),
         credentials: credentials.as_ref().map(existing).transpose()?,
     })
 }
 
-async fn create(author: &Author, database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
+async fn create(author: &Author, services: &Services, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
     let is_new = request.credentials.is_none();
     let if_missing = request.if_missing;
-    let request = key_request(database, request).await?;
+    let request = key_request(services, request).await?;
     if if_missing {
-        Box::pin(super::existing_key::check_missing(author, database, &request, &caller.actor())).await?;
+        Box::pin(super::existing_key::check_missing(author, services, &request, &caller.actor())).await?;
     }
-    let created = database.directory.create_key(author, request, &caller.actor()).await?;
+    let created = services.directory.create_key(author, request, &caller.actor()).await?;
     if if_missing && is_new {
-        database.directory.record_key_of_script(author, created.tenant.id, &created.key.description, &caller.actor()).await;
+        services.directory.record_key_of_script(author, created.tenant.id, &created.key.description, &caller.actor()).await;
     }
     let secret_access_key = is_new.then(|| secret_of(&created));
-    Ok(CreatedKey { key: KeyNames::of_new(&created).key(database, created.key).await?, secret_access_key })
+    Ok(CreatedKey { key: KeyNames::of_new(&created).key(services, created.key).await?, secret_access_key })
 }
 
 async fn rotate(
     author: &Author,
-    database: &Database,
+    services: &Services,
     name: KeyName<'_>,
     request: api::RotateKey,
     caller: &Caller,
 ) -> ApiResult<api::RotatedKey> {
-    let now = now(database).await?;
+    let now = now(services).await?;
     let expires = request.expires.map(|text| deadline(now, &text)).transpose()?;
     let rotation = Rotation { overlap: Duration::from_secs(request.overlap_seconds), expires };
-    let (created, replaced) = database.directory.rotate_key(author, name, rotation, &caller.actor()).await?;
+    let (created, replaced) = services.directory.rotate_key(author, name, rotation, &caller.actor()).await?;
     let mut names = KeyNames::of_new(&created);
     // A bucket that only the old key has a grant on was deleted or is in the trash. Caching it without a name avoids a read after
     // the commit.
@@ -206,8 +220,8 @@ async fn rotate(
             names.buckets.entry(id).or_default();
         }
     }
-    let created = CreatedKey { secret_access_key: Some(secret_of(&created)), key: names.key(database, created.key).await? };
-    Ok(api::RotatedKey { created, replaced: names.key(database, replaced).await? })
+    let created = CreatedKey { secret_access_key: Some(secret_of(&created)), key: names.key(services, created.key).await? };
+    Ok(api::RotatedKey { created, replaced: names.key(services, replaced).await? })
 }
 
 fn secret_of(created: &directory::CreatedKey) -> Secret {

@@ -24,7 +24,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_with_settings, wall_time};
 use crate::routes::Routes;
 use crate::views::iso8601;
-use crate::{Database, outage};
+use crate::{Services, outage};
 
 /// How long one request scans before it responds.
 const SCAN_TIME: Duration = Duration::from_secs(2);
@@ -32,13 +32,13 @@ const SCAN_TIME: Duration = Duration::from_secs(2);
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListLifecycle(query)| {
-            list(context.database()?, query.after.as_deref(), query.limit.0).await
+            list(context.services()?, query.after.as_deref(), query.limit.0).await
         })
         .on(async |context, endpoints::PreviewLifecycle(name, query, body)| {
-            preview(context.database()?, query.tenant.as_deref(), &name, body).await
+            preview(context.services()?, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::ExpireNow(name, query, body)| {
-            Box::pin(expire_now(&context.author, context.database()?, query.tenant.as_deref(), &name, body)).await
+            Box::pin(expire_now(&context.author, context.services()?, query.tenant.as_deref(), &name, body)).await
         })
 }
 
@@ -48,20 +48,21 @@ fn invalid_position() -> ApiError {
 
 /// Lists the lifecycle status of the buckets in all databases. Bucket IDs sort by database, so one ID is enough as a page
 /// position.
-pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
+pub async fn list(services: &Services, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
     let mut items = Vec::new();
     let mut unavailable = Vec::new();
     let mut left = limit;
-    for (number, store) in first.stores.all().iter().enumerate().skip(after.map_or(0, BucketId::database)) {
-        let Some(status) = outage::read(first, number, Box::pin(store.lifecycle_status(after, left))).await? else {
+    for (number, store) in services.stores.all().iter().enumerate().skip(after.map_or(0, BucketId::database)) {
+        let Some(status) = outage::read(services, number, Box::pin(store.lifecycle_status(after, left))).await? else {
             unavailable.push(number);
             continue;
         };
         left = left.saturating_sub(status.buckets.len() as u32);
         let has_more = status.is_truncated || left == 0;
         let next = if has_more { status.buckets.last().map(|(last, _)| last.id.0.to_string()) } else { None };
-        let tenants = TenantNames::read(&first.store, status.buckets.iter().map(|(bucket, _)| bucket.record.tenant)).await?;
+        let tenants =
+            TenantNames::read(&services.first.store, status.buckets.iter().map(|(bucket, _)| bucket.record.tenant)).await?;
         for (bucket, lag) in status.buckets.into_iter().filter(|(bucket, _)| bucket.record.trashed.is_none()) {
             items.push(LifecycleStatus {
                 tenant: tenants.known(bucket.record.tenant),
@@ -81,17 +82,17 @@ pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResul
 
 /// Counts what lifecycle rules would delete now.
 pub async fn preview(
-    database: &Database,
+    services: &Services,
     tenant: Option<&str>,
     name: &str,
     request: PreviewLifecycle,
 ) -> ApiResult<LifecyclePreview> {
-    let bucket = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?.id;
+    let bucket = find_bucket(&services.first.store, &find_tenant(&services.first.store, tenant).await?, name).await?.id;
     let rules = if let Some(document) = request.configuration {
         let rules = Imported::read(&documents::LIFECYCLE, &document).and_then(|imported| imported_lifecycle(&imported));
         rules.map_err(|error| rejected("lifecycle", &error))?
     } else {
-        let config = database.objects.bucket_config(bucket).await?;
+        let config = services.objects.bucket_config(bucket).await?;
         let stored = config.get::<LifecycleRecord>().map_err(StoreError::from)?.cloned();
         stored
             .ok_or_else(|| ApiError::not_found(format!("the bucket {name} has no lifecycle rules; pass the rules to preview")))?
@@ -99,7 +100,7 @@ pub async fn preview(
     let from = cursor(request.after.as_deref())?;
     let warnings = rules.warnings();
     let wall = wall_time();
-    let (found, next) = database.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, SCAN_TIME).await?;
+    let (found, next) = services.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, SCAN_TIME).await?;
     Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())), warnings })
 }
 
@@ -113,15 +114,15 @@ fn cursor(after: Option<&str>) -> ApiResult<LifecycleCursor> {
 /// enforce the same conditions as the checks here. These checks also refuse a preview, and name the cause at once.
 async fn expire_now(
     author: &Author,
-    database: &Database,
+    services: &Services,
     tenant: Option<&str>,
     name: &str,
     request: ExpireNow,
 ) -> ApiResult<LifecyclePreview> {
     let ExpireNow { noncurrent_versions, uploads, prefix, apply, after } = request;
     let from = cursor(after.as_deref())?;
-    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
-    let store = database.stores.get(bucket.id.database())?;
+    let bucket = find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await?;
+    let store = services.stores.get(bucket.id.database())?;
     // Only `is_paused` is needed, which applies to the whole database, so this reads the smallest page.
     if store.lifecycle_status(Some(bucket.id), 1).await?.is_paused {
         let message = "Cairn deletes nothing until the restored catalog is reviewed; see `cairn admin catalog status`.";

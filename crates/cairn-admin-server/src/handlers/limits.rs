@@ -8,7 +8,7 @@ use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, up
 use cairn_store::directory::{TerminationOrder, find_tenant};
 use cairn_types::records::{RateLimitRecord, Suspension};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
@@ -18,43 +18,43 @@ use crate::views::{rate_limit, tenant_limits};
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on_read(async |context, endpoints::GetTenantLimits(name)| {
-            let (database, tenant) = find(&context, &name).await?;
-            of_tenant(database, &tenant).await
+            let (services, tenant) = find(&context, &name).await?;
+            of_tenant(services, &tenant).await
         })
         .on(async |context, endpoints::SetTenantLimits(name, body)| {
             let rate = record(body)?;
-            let (database, tenant) = find(&context, &name).await?;
-            database
+            let (services, tenant) = find(&context, &name).await?;
+            services
                 .directory
                 .limit_rate(&context.author, &tenant, rate, |old| context.precondition.holds(&rate_limit(old).revision()))
                 .await?;
-            of_tenant(database, &tenant).await
+            of_tenant(services, &tenant).await
         })
         .on(async |context, endpoints::SetTenantSizeQuota(name, body)| {
-            let (database, tenant) = find(&context, &name).await?;
-            database.directory.limit_size(&context.author, &tenant, body.bytes).await?;
-            of_tenant(database, &tenant).await
+            let (services, tenant) = find(&context, &name).await?;
+            services.directory.limit_size(&context.author, &tenant, body.bytes).await?;
+            of_tenant(services, &tenant).await
         })
         .on(async |context, endpoints::SetTenantRetention(name, body)| {
-            let (database, tenant) = find(&context, &name).await?;
-            database.directory.limit_retention(&context.author, &tenant, body.days).await?;
-            of_tenant(database, &tenant).await
+            let (services, tenant) = find(&context, &name).await?;
+            services.directory.limit_retention(&context.author, &tenant, body.days).await?;
+            of_tenant(services, &tenant).await
         })
         .on(async |context, endpoints::TerminateTenant(name, body)| {
             let order = order(body)?;
-            let (database, tenant) = find(&context, &name).await?;
-            database.directory.terminate(&context.author, &tenant, order).await?;
-            of_tenant(database, &tenant).await
+            let (services, tenant) = find(&context, &name).await?;
+            services.directory.terminate(&context.author, &tenant, order).await?;
+            of_tenant(services, &tenant).await
         })
         .on(async |context, endpoints::SetTenantState(name, body)| {
-            let (database, tenant) = find(&context, &name).await?;
-            database.directory.suspend(&context.author, &tenant, suspension(body.state)).await?;
-            of_tenant(database, &tenant).await
+            let (services, tenant) = find(&context, &name).await?;
+            services.directory.suspend(&context.author, &tenant, suspension(body.state)).await?;
+            of_tenant(services, &tenant).await
         })
         .on_read(async |context, endpoints::GetBucketLimits(name, query)| {
-            let database = context.database()?;
-            let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
-            let bucket = find_with_settings(database, &tenant, &name).await?;
+            let services = context.services()?;
+            let tenant = find_tenant(&services.first.store, query.tenant.as_deref()).await?;
+            let bucket = find_with_settings(services, &tenant, &name).await?;
             Ok(rate_limit(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
         })
         .on(async |context, endpoints::SetBucketLimits(name, query, body)| {
@@ -62,9 +62,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-async fn find<'a>(context: &'a RequestContext, name: &str) -> ApiResult<(&'a Database, Tenant)> {
-    let database = context.database()?;
-    Ok((database, find_tenant(&database.store, Some(name)).await?))
+async fn find<'a>(context: &'a RequestContext, name: &str) -> ApiResult<(&'a Services, Tenant)> {
+    let services = context.services()?;
+    Ok((services, find_tenant(&services.first.store, Some(name)).await?))
 }
 
 fn record(RateLimit { requests_per_second: requests, bytes_per_second: bytes }: RateLimit) -> ApiResult<RateLimitRecord> {
@@ -75,14 +75,14 @@ fn record(RateLimit { requests_per_second: requests, bytes_per_second: bytes }: 
     Ok(RateLimitRecord { requests, bytes })
 }
 
-async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
-    let limits = database.directory.limits(tenant.id).await?;
-    let size = database.metering.tenant_size(tenant.id).await?;
-    let mut unavailable_databases = database.stores.unavailable();
+async fn of_tenant(services: &Services, tenant: &Tenant) -> ApiResult<TenantLimits> {
+    let limits = services.directory.limits(tenant.id).await?;
+    let size = services.metering.tenant_size(tenant.id).await?;
+    let mut unavailable_databases = services.stores.unavailable();
     // The size is still exact if the unavailable databases have none of the tenant's buckets. `tenant_sizes` returns the tenant's
     // size only in that case.
     if !unavailable_databases.is_empty()
-        && database.metering.tenant_sizes(&[tenant.id]).await.is_ok_and(|sizes| !sizes.is_empty())
+        && services.metering.tenant_sizes(&[tenant.id]).await.is_ok_and(|sizes| !sizes.is_empty())
     {
         unavailable_databases.clear();
     }
@@ -117,14 +117,14 @@ pub(super) fn change_to(request: RateLimit) -> ApiResult<BucketConfigChange> {
 }
 
 async fn set_for_bucket(context: &RequestContext, tenant: Option<&str>, name: &str, request: RateLimit) -> ApiResult<RateLimit> {
-    let database = context.database()?;
+    let services = context.services()?;
     let change = &change_to(request)?;
-    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
+    let bucket = find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await?;
     let derive = |current: Bucket| async move {
         let before = rate_limit(current.config.get().ok().flatten().copied().unwrap_or_default());
         context.precondition.check(&before.revision())?;
         ApiResult::Ok(vec![BucketSetting::Config(change.clone())])
     };
-    update_bucket(&context.author, &*database.objects, bucket.id, derive).await?;
+    update_bucket(&context.author, &*services.objects, bucket.id, derive).await?;
     Ok(request)
 }

@@ -12,7 +12,7 @@ use super::impact;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 use crate::views::{amount, figures};
-use crate::{Admin, Database, outage};
+use crate::{Admin, Database, Services, outage};
 
 /// A request for a page of lost objects scans for about this long.
 const SCAN_TIME: Duration = Duration::from_secs(2);
@@ -20,14 +20,14 @@ const SCAN_TIME: Duration = Duration::from_secs(2);
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetWeakPoints()| weak_points(&context.admin).await)
-        .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
-        .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)
+        .on(async |context, endpoints::ListLosses(query)| list(context.services()?, query.after.as_deref(), query.limit.0).await)
+        .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.services()?, body).await)
 }
 
 async fn weak_points(admin: &Admin) -> ApiResult<api::WeakPoints> {
     let check = admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
-    let first = admin.database()?;
-    let (mut found, quorums) = tokio::join!(check(), Box::pin(super::quorums::all(first)));
+    let services = admin.services()?;
+    let (mut found, quorums) = tokio::join!(check(), Box::pin(super::quorums::all(services)));
     found.reasons.splice(..0, quorums.iter().filter_map(api::Quorum::finding));
     Ok(found)
 }
@@ -121,7 +121,7 @@ pub(crate) fn parse_position(text: &str) -> Option<(usize, Cursor)> {
     Some((number.parse().ok()?, Cursor { stage, after }))
 }
 
-async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
+async fn list(services: &Services, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
     let invalid = || ApiError::invalid("`after` must be the `next` of the previous page");
     let (start_number, mut cursor) = match after {
         Some(text) => parse_position(text).ok_or_else(invalid)?,
@@ -130,9 +130,9 @@ async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> Api
     let mut page =
         LossPage { items: Vec::new(), names: BTreeMap::new(), limit: limit as usize, deadline: Instant::now() + SCAN_TIME };
     let mut unavailable = Vec::new();
-    for (number, database) in first_database.databases().enumerate().skip(start_number) {
-        let scan = Box::pin(page.scan(first_database, database, std::mem::take(&mut cursor)));
-        let Some(next) = outage::read(first_database, number, scan).await? else {
+    for (number, database) in services.databases().enumerate().skip(start_number) {
+        let scan = Box::pin(page.scan(services, database, std::mem::take(&mut cursor)));
+        let Some(next) = outage::read(services, number, scan).await? else {
             unavailable.push(number);
             continue;
         };
@@ -153,7 +153,7 @@ struct LossPage {
 
 impl LossPage {
     /// Adds the lost objects of one database. Returns where the next page starts, if this one ends in that database.
-    async fn scan(&mut self, first: &Database, database: &Database, cursor: Cursor) -> ApiResult<Option<Cursor>> {
+    async fn scan(&mut self, services: &Services, database: &Database, cursor: Cursor) -> ApiResult<Option<Cursor>> {
         let replicator = database.store.replicator();
         let verdict = replicator.verdict().await;
         let losses = replicator.losses().await.map_err(unavailable)?;
@@ -169,7 +169,7 @@ impl LossPage {
             let (versions, rest) = database.store.unreadable_versions(from, &losses).await?;
             next = rest;
             for version in versions.iter().take(room) {
-                let found = lost_object(first, version, &mut self.names).await?;
+                let found = lost_object(services, version, &mut self.names).await?;
                 self.items.extend(found);
             }
             // If these versions have used up the room, the next page starts after the last one that fitted.
@@ -192,12 +192,12 @@ struct BucketNames {
 }
 
 async fn lost_object(
-    database: &Database,
+    services: &Services,
     found: &UnreadableVersion,
     names: &mut BTreeMap<BucketId, Option<BucketNames>>,
 ) -> ApiResult<Option<LostObject>> {
     if let Entry::Vacant(entry) = names.entry(found.bucket) {
-        entry.insert(bucket_names(database, found.bucket).await?);
+        entry.insert(bucket_names(services, found.bucket).await?);
     }
     let state = match found.condition {
         Condition::Accepted => LossState::Accepted,
@@ -215,8 +215,8 @@ async fn lost_object(
 }
 
 /// `None` if the bucket was deleted meanwhile.
-async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<Option<BucketNames>> {
-    let holder = database.databases().nth(bucket.database()).unwrap_or(database);
+async fn bucket_names(services: &Services, bucket: BucketId) -> ApiResult<Option<BucketNames>> {
+    let holder = services.databases().nth(bucket.database()).unwrap_or(&services.first);
     let Some(record) = holder.catalog.bucket(bucket).await.map_err(unavailable)?.map(|found| found.record) else {
         return Ok(None);
     };
@@ -224,17 +224,17 @@ async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<Option
         Some(trashed) => (trashed.tenant, trashed.name, Some(record.name.to_string())),
         None => (record.tenant, record.name, None),
     };
-    let tenant = database.directory.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.name.to_string());
+    let tenant = services.directory.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.name.to_string());
     Ok(Some(BucketNames { tenant, bucket: name.to_string(), trash_id }))
 }
 
-async fn accept(admin: &Admin, first: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
-    let scans: Vec<_> = first.databases().map(|database| database.store.find_losses()).collect();
+async fn accept(admin: &Admin, services: &Services, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
+    let scans: Vec<_> = services.databases().map(|database| database.store.find_losses()).collect();
     let found = tokio::time::timeout(impact::WAIT_MAX, futures::future::try_join_all(scans)).await;
-    let found = found.map_err(|_| impact::still_counting(first, "the lost data"))??;
-    let _guards = admin.locks.take(first, if confirm { &[api::Lock::Zones] } else { &[] }).await;
+    let found = found.map_err(|_| impact::still_counting(services, "the lost data"))??;
+    let _guards = admin.locks.take(services, if confirm { &[api::Lock::Zones] } else { &[] }).await;
     let mut lost = api::Amount::default();
-    for (database, found) in first.databases().zip(found) {
+    for (database, found) in services.databases().zip(found) {
         lost = lost + amount(database.store.accept_found(found, !confirm).await?);
     }
     Ok(AcceptedLosses { done: confirm, lost })

@@ -13,7 +13,7 @@ use cairn_types::records::{AclRecord, AppliedFieldsRecord, Grantee, TenantName};
 
 use super::buckets;
 use super::keys::{self, KeyNames};
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
@@ -27,12 +27,12 @@ const ENTRY_BYTES_MAX: usize = 4096;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetS3Endpoint()| {
-            let endpoints = &context.database()?.endpoints;
+            let endpoints = &context.services()?.endpoints;
             Ok(S3Endpoint { url: endpoints.url.origin(), region: endpoints.region.clone() })
         })
         .on(async |context, endpoints::DeclareBucket(body)| {
             let record = AppliedFieldsRecord { entries: vec![(UNFINISHED.to_owned(), String::new())] };
-            buckets::create(&context.author, context.database()?, body, vec![BucketConfigChange::put(&record)]).await
+            buckets::create(&context.author, context.services()?, body, vec![BucketConfigChange::put(&record)]).await
         })
         .on(async |context, endpoints::ListDeclaredBuckets(query)| {
             let page = context.directory()?.declared_buckets(query.after, query.limit.0).await?;
@@ -58,20 +58,20 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(Empty {})
         })
         .on(async |context, endpoints::GetAppliedFields(name, query)| {
-            let bucket = find(context.database()?, query.tenant.as_deref(), &name).await?;
+            let bucket = find(context.services()?, query.tenant.as_deref(), &name).await?;
             Ok(AppliedFields { entries: entries(&bucket)? })
         })
         .on(async |context, endpoints::SetAppliedField(name, query, body)| {
             set_entry(&context, query.tenant.as_deref(), &name, &body).await.map(|()| Empty {})
         })
         .on(async |context, endpoints::GetBucketAcl(name, query)| {
-            acl(&find(context.database()?, query.tenant.as_deref(), &name).await?)
+            acl(&find(context.services()?, query.tenant.as_deref(), &name).await?)
         })
-        .on(async |context, endpoints::CheckDeclaredKey(body)| check_key(context.database()?, &body).await)
+        .on(async |context, endpoints::CheckDeclaredKey(body)| check_key(context.services()?, &body).await)
         .on(async |context, endpoints::DeclareKey(body)| {
-            let database = context.database()?;
-            let request = keys::key_request(database, body).await?;
-            Box::pin(database.directory.declare_key(&context.author, request, &context.caller.actor())).await?;
+            let services = context.services()?;
+            let request = keys::key_request(services, body).await?;
+            Box::pin(services.directory.declare_key(&context.author, request, &context.caller.actor())).await?;
             Ok(Empty {})
         })
 }
@@ -83,8 +83,8 @@ fn declared_names(query: &InTenant, bucket: &str) -> ApiResult<(TenantName, Buck
     Ok((tenant, bucket.parse::<BucketName>().map_err(|error| ApiError::invalid(error.to_string()))?))
 }
 
-async fn find(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
-    find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await
+async fn find(services: &Services, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await
 }
 
 fn entries(bucket: &Bucket) -> ApiResult<BTreeMap<String, String>> {
@@ -111,7 +111,7 @@ async fn set_entry(context: &RequestContext, tenant: Option<&str>, name: &str, r
         let message = format!("a field's name may have {FIELD_BYTES_MAX} bytes, and its entry {ENTRY_BYTES_MAX}");
         return Err(ApiError::invalid(message));
     }
-    let database = context.database()?;
+    let services = context.services()?;
     let derive = |bucket: Bucket| async move {
         let mut entries = entries(&bucket)?;
         entries.remove(&request.field);
@@ -125,15 +125,15 @@ async fn set_entry(context: &RequestContext, tenant: Option<&str>, name: &str, r
         };
         ApiResult::Ok(vec![BucketSetting::Config(change)])
     };
-    let bucket_id = find(database, tenant, name).await?.id;
-    update_bucket(&context.author, &*database.objects, bucket_id, derive).await?;
+    let bucket_id = find(services, tenant, name).await?.id;
+    update_bucket(&context.author, &*services.objects, bucket_id, derive).await?;
     Ok(())
 }
 
-async fn check_key(database: &Database, credentials: &Credentials) -> ApiResult<DeclaredKey> {
-    let found = database.directory.declared_key(&keys::existing(credentials)?).await?;
+async fn check_key(services: &Services, credentials: &Credentials) -> ApiResult<DeclaredKey> {
+    let found = services.directory.declared_key(&keys::existing(credentials)?).await?;
     let key = match found.key {
-        Some(key) => Some(KeyNames::default().key(database, key).await?),
+        Some(key) => Some(KeyNames::default().key(services, key).await?),
         None => None,
     };
     Ok(DeclaredKey { key, has_secret: found.has_secret, was_declared: found.was_declared, was_adopted: found.was_adopted })

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{BucketUsage, FailureCode, UsageFilter, UsageHistory, UsagePeriod, UsageStep, endpoints};
+use cairn_admin_api::{BucketUsage, UsageFilter, UsageHistory, UsagePeriod, UsageStep, endpoints};
 use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_store::metering::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 use cairn_types::records::{Hour, Resolution, StorageClass, Traffic};
 use cairn_types::{BucketId, TenantId, WallTime};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
@@ -19,30 +19,25 @@ const SETTLING: Duration = Duration::from_mins(1);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetUsage(query)| {
-        let database = context.database()?;
+        let services = context.services()?;
         // A confined caller's tenant must exist. A deleted tenant's history is found by a search of all tenants' histories, which
         // only a store administrator may make.
         if context.caller.is_confined() {
-            find_tenant(&database.store, query.tenant.as_deref()).await?;
+            find_tenant(&services.first.store, query.tenant.as_deref()).await?;
         }
-        history(database, query).await
+        history(services, query).await
     })
 }
 
-async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHistory> {
-    if !database.metering.is_supported().await? {
-        let message =
-            "the store keeps no usage history until its upgrade is finalized. Run `cairn admin upgrade finalize-format --apply`";
-        return Err(ApiError::new(FailureCode::InUse, message));
-    }
+async fn history(services: &Services, filter: UsageFilter) -> ApiResult<UsageHistory> {
     let now = wall_time();
     let tenant = match (&filter.tenant, &filter.bucket) {
-        (Some(name), _) => database.directory.tenant_by_name(name).await?.map(|tenant| tenant.id),
-        (None, Some(_)) => Some(find_tenant(&database.store, None).await?.id),
+        (Some(name), _) => services.directory.tenant_by_name(name).await?.map(|tenant| tenant.id),
+        (None, Some(_)) => Some(find_tenant(&services.first.store, None).await?.id),
         (None, None) => None,
     };
     let query = HistoryQuery { tenant, ..parse(&filter, now)? };
-    let page = database.metering.history(&query).await?;
+    let page = services.metering.history(&query).await?;
     let next = next_position(&page, |((tenant, bucket), _)| format!("{}-{}", tenant.0, bucket.0));
     // The query cannot select a deleted tenant, whose name has no ID any more.
     let deleted_tenant = if tenant.is_none() { filter.tenant.as_deref() } else { None };
@@ -50,7 +45,7 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
     let to = query.hours.end.start();
     let selected: Vec<_> =
         page.entries.into_iter().filter(|(_, found)| is_selected(found, deleted_tenant, filter.bucket.as_deref())).collect();
-    let names = TenantNames::read(&database.store, selected.iter().map(|((tenant, _), _)| *tenant)).await?;
+    let names = TenantNames::read(&services.first.store, selected.iter().map(|((tenant, _), _)| *tenant)).await?;
     let items = selected.into_iter().map(|((tenant, _), found)| view(tenant, names.get(tenant).is_none(), found)).collect();
     Ok(UsageHistory { from: iso8601(from.0), to: iso8601(to.0), complete: to.after(SETTLING) <= now, items, next })
 }

@@ -8,18 +8,18 @@ use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration, en
 use crate::error::{ApiError, ApiResult};
 use crate::migration::Migration;
 use crate::routes::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::StartMigration(body)| start(&context.admin, context.database()?, body))
+        .on(async |context, endpoints::StartMigration(body)| start(&context.admin, context.services()?, body))
         .on(async |context, endpoints::GetMigration()| get(&context.admin))
         .on(async |context, endpoints::StopMigration()| stop(&context.admin))
         .on(async |context, endpoints::FinishMigration(_)| finish(&context.admin).await)
 }
 
 /// The gateway reads the configuration file, so the route accepts only local callers.
-fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiResult<api::Migration> {
+fn start(admin: &Admin, services: &Services, request: NewMigration) -> ApiResult<api::Migration> {
     let mut slot = admin.migration.lock();
     if let Some(present) = slot.as_ref()
         && present.state() != MigrationState::Stopped
@@ -30,7 +30,7 @@ fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiResult
             "a migration is already running or complete; see `cairn admin migrate status`",
         ));
     }
-    if !database.additional.is_empty() {
+    if !services.additional.is_empty() {
         return Err(ApiError::invalid("a store with several catalog databases cannot be migrated"));
     }
     let configuration = PathBuf::from(request.configuration);
@@ -42,7 +42,7 @@ fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiResult
     // The migration opens the target a second time after the cutover, for the last log lines. Load that copy now, because by then
     // the file may be gone or describe another store.
     let for_logs = load()?;
-    let migration = Migration::start(database, configuration, target, for_logs);
+    let migration = Migration::start(services, configuration, target, for_logs);
     *slot = Some(migration.clone());
     Ok(migration.shown())
 }

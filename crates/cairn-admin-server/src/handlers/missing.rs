@@ -14,11 +14,11 @@ use super::clusters::{self, OUTAGE_MIN, find, refused};
 use super::impact;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Database, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ReplaceMissing(name, body)| {
-        replace(&context.admin, context.database()?, &name, body).await
+        replace(&context.admin, context.services()?, &name, body).await
     })
 }
 
@@ -35,18 +35,18 @@ impl Share<'_> {
     }
 }
 
-async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMissing) -> ApiResult<MissingReplacement> {
+async fn replace(admin: &Admin, services: &Services, name: &str, request: ReplaceMissing) -> ApiResult<MissingReplacement> {
     let ReplaceMissing { confirm, lost_servers, accept_data_loss } = request;
-    let (zone, _) = find(admin, first, name)?;
-    impact::refresh(first).await?;
+    let (zone, _) = find(admin, &services.first, name)?;
+    impact::refresh(services).await?;
     let mut result = MissingReplacement { name: name.to_owned(), ..MissingReplacement::default() };
-    let shares = match shares(admin, first, name).await? {
+    let shares = match shares(admin, services, name).await? {
         Ok(shares) => shares,
         Err(cause) => {
             result.waits_for = vec![format!("The zone's SeaweedFS master must respond: {cause}.")];
             result.whole_zone = true;
             if !confirm {
-                let losses: Vec<impact::Loss<'_>> = first.databases().map(|database| (database, None)).collect();
+                let losses: Vec<impact::Loss<'_>> = services.databases().map(|database| (database, None)).collect();
                 result.impact = clusters::check_replacement(admin, zone, &losses, accept_data_loss).await?;
             }
             return Ok(result);
@@ -71,11 +71,11 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
     if result.whole_zone {
         // The request names the incarnation that was inspected, so two concurrent requests replace the zone only once.
         let life = shares.first().and_then(Share::incarnation);
-        result.impact = clusters::replace(admin, first, name, ReplaceZone { life, confirm, accept_data_loss }).await?.impact;
+        result.impact = clusters::replace(admin, services, name, ReplaceZone { life, confirm, accept_data_loss }).await?.impact;
     } else if !findings.affected.is_empty() {
         let volumes: Vec<u32> = findings.affected.into_iter().collect();
         let request = GiveUpVolumes { volumes: volumes.clone(), dry_run: false, accept_data_loss };
-        result.impact = clusters::decommission(admin, first, name, request).await?.impact;
+        result.impact = clusters::decommission(admin, services, name, request).await?.impact;
         tracing::warn!(zone = name, ?volumes, "an administrator has declared missing volumes lost");
     }
     // Volume growth resumes last. If a step above refuses, it tells the caller to bring volumes back, and a master that creates
@@ -91,9 +91,9 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
 }
 
 /// The volumes that each database has recorded in the zone. The inner error says why the zone's cluster cannot list them.
-async fn shares<'a>(admin: &Admin, first: &'a Database, name: &str) -> ApiResult<Result<Vec<Share<'a>>, String>> {
+async fn shares<'a>(admin: &Admin, services: &'a Services, name: &str) -> ApiResult<Result<Vec<Share<'a>>, String>> {
     let mut shares = Vec::new();
-    for database in first.databases() {
+    for database in services.databases() {
         let (_, state) = find(admin, database, name)?;
         let Some(cluster) = state.zone() else { return Ok(Err("the gateway has not reached it".to_owned())) };
         let missing = state.missing();

@@ -4,31 +4,31 @@ use cairn_admin_api::{self as api, List, RemovedPerson, TenantFilter, endpoints}
 use cairn_store::directory::{Person, TenantNames};
 
 use super::keys::KeyNames;
-use crate::Database;
+use crate::Services;
 use crate::error::ApiResult;
 use crate::routes::Routes;
 use crate::views::{iso8601, shown_access};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::ListPeople(query)| list(context.database()?, query).await).on(
+    routes.on(async |context, endpoints::ListPeople(query)| list(context.services()?, query).await).on(
         async |context, endpoints::RemovePerson(id, query)| {
-            let database = context.database()?;
+            let services = context.services()?;
             let mut names = KeyNames::default();
             let removed =
-                database.directory.remove_person(&context.author, &id, query.tenant.as_deref(), &context.caller.actor()).await?;
+                services.directory.remove_person(&context.author, &id, query.tenant.as_deref(), &context.caller.actor()).await?;
             Ok(RemovedPerson {
                 id: removed.id,
                 revoked: removed.revoked,
-                made_for_others: names.keys(database, removed.made_for_others).await?,
-                of_unknown_creator: names.keys(database, removed.of_unknown_creator).await?,
+                made_for_others: names.keys(services, removed.made_for_others).await?,
+                of_unknown_creator: names.keys(services, removed.of_unknown_creator).await?,
             })
         },
     )
 }
 
-async fn list(database: &Database, filter: TenantFilter) -> ApiResult<List<api::Person>> {
-    let (people, next) = database.directory.list_people(filter.tenant.as_deref(), filter.after, filter.limit.0).await?;
-    let names = TenantNames::read(&database.store, people.iter().filter_map(|person| person.tenant)).await?;
+async fn list(services: &Services, filter: TenantFilter) -> ApiResult<List<api::Person>> {
+    let (people, next) = services.directory.list_people(filter.tenant.as_deref(), filter.after, filter.limit.0).await?;
+    let names = TenantNames::read(&services.first.store, people.iter().filter_map(|person| person.tenant)).await?;
     let mut items = Vec::new();
     for Person { tenant, record } in people {
         items.push(api::Person {

@@ -7,13 +7,13 @@ use cairn_store::directory::{find_bucket, find_tenant};
 use cairn_types::ObjectKey;
 use cairn_types::records::VersionRow;
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 use crate::views::next_position;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::GetPrefixUsage(name, query)| list(context.database()?, &name, query).await)
+    routes.on(async |context, endpoints::GetPrefixUsage(name, query)| list(context.services()?, &name, query).await)
 }
 
 /// The usage of one key, summed over its versions and delete markers. They arrive newest first.
@@ -40,11 +40,12 @@ impl OfKey {
     }
 }
 
-async fn list(database: &Database, name: &str, filter: PrefixFilter) -> ApiResult<List<PrefixUsage>> {
-    let bucket = find_bucket(&database.store, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?.id;
+async fn list(services: &Services, name: &str, filter: PrefixFilter) -> ApiResult<List<PrefixUsage>> {
+    let bucket =
+        find_bucket(&services.first.store, &find_tenant(&services.first.store, filter.tenant.as_deref()).await?, name).await?.id;
     let after = filter.after.as_deref().map(str::parse::<ObjectKey>).transpose();
     let after = after.map_err(|_| ApiError::invalid("`after` must be the `next` value of a page of prefixes"))?;
-    let store = database.stores.get(bucket.database())?;
+    let store = services.stores.get(bucket.database())?;
     let parent = filter.prefix.unwrap_or_default();
     let page = store.fold_keys(bucket, parent.as_str(), after, |of_key: &mut OfKey, _, row| of_key.add(&row)).await?;
     let mut sums = BTreeMap::<&str, PrefixUsage>::new();

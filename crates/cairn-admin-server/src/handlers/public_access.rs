@@ -10,7 +10,7 @@ use cairn_store::directory::{find_bucket, find_tenant};
 use cairn_types::records::{PublicBlockRecord, PublicPrefixesRecord};
 use cairn_types::{ObjectKey, TenantId};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
@@ -22,7 +22,7 @@ const PREFIXES_MAX: usize = 100;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on_read(async |context, endpoints::GetPublicPrefixes(name, query)| {
-            prefixes(context.database()?, query.tenant.as_deref(), &name).await
+            prefixes(context.services()?, query.tenant.as_deref(), &name).await
         })
         .on(async |context, endpoints::SetPublicPrefixes(name, query, body)| {
             let tenant = query.tenant.as_deref();
@@ -32,14 +32,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::DeletePublicPrefixes(name, query)| {
             set_prefixes(&context, query.tenant.as_deref(), &name, Vec::new()).await
         })
-        .on(async |context, endpoints::GetPublicAccessBlock(query)| blocks(context.database()?, &query).await)
+        .on(async |context, endpoints::GetPublicAccessBlock(query)| blocks(context.services()?, &query).await)
         .on(async |context, endpoints::SetPublicAccessBlock(query, body)| {
-            set_block(&context.author, context.database()?, &query, body).await
+            set_block(&context.author, context.services()?, &query, body).await
         })
 }
 
-pub async fn prefixes(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
-    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
+pub async fn prefixes(services: &Services, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
+    let bucket = find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await?;
     let record = bucket.config.get::<PublicPrefixesRecord>().map_err(StoreError::from)?;
     Ok(PublicPrefixes { prefixes: record.map_or_default(|record| record.prefixes.clone()) })
 }
@@ -54,8 +54,8 @@ async fn set_prefixes(
     prefixes.sort();
     prefixes.dedup();
     check_prefixes(&prefixes)?;
-    let database = context.database()?;
-    let tenant = &find_tenant(&database.store, tenant).await?;
+    let services = context.services()?;
+    let tenant = &find_tenant(&services.first.store, tenant).await?;
     let wanted = &prefixes;
     let derive = |bucket: Bucket| async move {
         let stored = bucket.config.get::<PublicPrefixesRecord>().ok().flatten();
@@ -63,7 +63,7 @@ async fn set_prefixes(
         context.precondition.check(&before.revision())?;
         // A block never prevents the removal of a public prefix.
         if wanted.iter().any(|prefix| !before.prefixes.contains(prefix)) {
-            check_not_blocked(database, tenant, &bucket).await?;
+            check_not_blocked(services, tenant, &bucket).await?;
         }
         let change = if wanted.is_empty() {
             BucketConfigChange::delete::<PublicPrefixesRecord>()
@@ -72,8 +72,8 @@ async fn set_prefixes(
         };
         ApiResult::Ok(vec![BucketSetting::Config(change)])
     };
-    let bucket_id = find_bucket(&database.store, tenant, name).await?.id;
-    update_bucket(&context.author, &*database.objects, bucket_id, derive).await?;
+    let bucket_id = find_bucket(&services.first.store, tenant, name).await?.id;
+    update_bucket(&context.author, &*services.objects, bucket_id, derive).await?;
     Ok(PublicPrefixes { prefixes })
 }
 
@@ -92,8 +92,8 @@ fn check_prefixes(prefixes: &[String]) -> ApiResult<()> {
     }
 }
 
-pub(super) async fn check_not_blocked(database: &Database, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
-    let blocks = blocks_of(database, Some(tenant), Some(bucket)).await?;
+pub(super) async fn check_not_blocked(services: &Services, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
+    let blocks = blocks_of(services, Some(tenant), Some(bucket)).await?;
     let levels = [
         (Some(blocks.service), "service", " --all".to_owned()),
         (blocks.tenant, "tenant", format!(" --tenant {}", tenant.name)),
@@ -108,52 +108,52 @@ pub(super) async fn check_not_blocked(database: &Database, tenant: &Tenant, buck
     }
 }
 
-pub async fn blocks(database: &Database, level: &BlockLevel) -> ApiResult<PublicAccessBlocks> {
-    let (tenant, bucket) = find_level(database, level).await?;
-    blocks_of(database, tenant.as_ref(), bucket.as_ref()).await
+pub async fn blocks(services: &Services, level: &BlockLevel) -> ApiResult<PublicAccessBlocks> {
+    let (tenant, bucket) = find_level(services, level).await?;
+    blocks_of(services, tenant.as_ref(), bucket.as_ref()).await
 }
 
 pub async fn set_block(
     author: &Author,
-    database: &Database,
+    services: &Services,
     level: &BlockLevel,
     block: PublicAccessBlock,
 ) -> ApiResult<PublicAccessBlocks> {
     let PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } = block;
     let block = stored::PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets };
-    let (tenant, bucket) = find_level(database, level).await?;
+    let (tenant, bucket) = find_level(services, level).await?;
     let name = PublicBlockRecord::name(tenant.map(|tenant| tenant.id));
     match bucket {
-        Some(bucket) => database.objects.set_public_access_block(author, bucket.id, Some(block)).await?,
+        Some(bucket) => services.objects.set_public_access_block(author, bucket.id, Some(block)).await?,
         None if block == stored::PublicAccessBlock::NONE => {
-            database.store.delete_setting::<PublicBlockRecord>(author, &name, SettingCondition::None).await?;
+            services.first.store.delete_setting::<PublicBlockRecord>(author, &name, SettingCondition::None).await?;
         }
-        None => database.store.put_setting(author, &name, &PublicBlockRecord { block }, SettingCondition::None).await?,
+        None => services.first.store.put_setting(author, &name, &PublicBlockRecord { block }, SettingCondition::None).await?,
     }
-    blocks(database, level).await
+    blocks(services, level).await
 }
 
-async fn find_level(database: &Database, level: &BlockLevel) -> ApiResult<(Option<Tenant>, Option<Bucket>)> {
+async fn find_level(services: &Services, level: &BlockLevel) -> ApiResult<(Option<Tenant>, Option<Bucket>)> {
     if level.tenant.is_none() && level.bucket.is_none() {
         return Ok((None, None));
     }
-    let tenant = find_tenant(&database.store, level.tenant.as_deref()).await?;
+    let tenant = find_tenant(&services.first.store, level.tenant.as_deref()).await?;
     let bucket = match &level.bucket {
-        Some(name) => Some(find_with_settings(database, &tenant, name).await?),
+        Some(name) => Some(find_with_settings(services, &tenant, name).await?),
         None => None,
     };
     Ok((Some(tenant), bucket))
 }
 
-async fn stored_block(database: &Database, tenant: Option<TenantId>) -> ApiResult<stored::PublicAccessBlock> {
-    let record = database.store.setting::<PublicBlockRecord>(&PublicBlockRecord::name(tenant)).await?;
+async fn stored_block(services: &Services, tenant: Option<TenantId>) -> ApiResult<stored::PublicAccessBlock> {
+    let record = services.first.store.setting::<PublicBlockRecord>(&PublicBlockRecord::name(tenant)).await?;
     Ok(record.map_or(stored::PublicAccessBlock::NONE, |record| record.block))
 }
 
-async fn blocks_of(database: &Database, tenant: Option<&Tenant>, bucket: Option<&Bucket>) -> ApiResult<PublicAccessBlocks> {
-    let service = stored_block(database, None).await?;
+async fn blocks_of(services: &Services, tenant: Option<&Tenant>, bucket: Option<&Bucket>) -> ApiResult<PublicAccessBlocks> {
+    let service = stored_block(services, None).await?;
     let tenant = match tenant {
-        Some(tenant) => Some(stored_block(database, Some(tenant.id)).await?),
+        Some(tenant) => Some(stored_block(services, Some(tenant.id)).await?),
         None => None,
     };
     let bucket = bucket.map(|bucket| bucket.public_access_block.unwrap_or(stored::PublicAccessBlock::NONE));

@@ -5,12 +5,12 @@ use cairn_catalog::postgres::{Members, Quorum, QuorumKind};
 use cairn_store::api::StoreResult;
 use futures::FutureExt as _;
 
-use crate::{Database, Mode};
+use crate::{Database, Mode, Services};
 
 /// The groups of all databases. It takes a few seconds if a server does not respond.
-pub(super) async fn all(first: &Database) -> Vec<api::Quorum> {
+pub(super) async fn all(services: &Services) -> Vec<api::Quorum> {
     // Without the boxes, the futures of the callers nest deeper than the compiler's limit.
-    let counts: Vec<_> = first.databases().enumerate().map(|(number, database)| of(database, number).boxed()).collect();
+    let counts: Vec<_> = services.databases().enumerate().map(|(number, database)| of(database, number).boxed()).collect();
     futures::future::join_all(counts).await.into_iter().flatten().collect()
 }
 

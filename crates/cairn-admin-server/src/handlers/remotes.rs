@@ -9,7 +9,7 @@ use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
 use cairn_types::{BucketName, TenantId};
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 use crate::views::next_position;
@@ -23,30 +23,30 @@ const GRANTS_MAX: usize = 1000;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListRemotes(query)| {
-            let database = context.database()?;
-            let page = database.imports.remotes().list(query.after, query.limit.0).await?;
+            let services = context.services()?;
+            let page = services.imports.remotes().list(query.after, query.limit.0).await?;
             let next = next_position(&page, |(name, _)| name.clone());
             let mut items = Vec::new();
             for (name, record) in page.entries {
-                items.push(view(database, name, record).await?);
+                items.push(view(services, name, record).await?);
             }
             Ok(List::new(items, next))
         })
         .on(async |context, endpoints::AddRemote(body)| {
-            let database = context.database()?;
-            retry_on_conflict(|| Box::pin(add(&context.author, database, body.clone()))).await
+            let services = context.services()?;
+            retry_on_conflict(|| Box::pin(add(&context.author, services, body.clone()))).await
         })
         .on(async |context, endpoints::RemoveRemote(name)| {
-            Ok(RemovedRemote { discarded: context.database()?.imports.remove_remote(&context.author, &name).await? })
+            Ok(RemovedRemote { discarded: context.services()?.imports.remove_remote(&context.author, &name).await? })
         })
         .on(async |context, endpoints::ChangeRemote(name, body)| {
-            let database = context.database()?;
-            retry_on_conflict(|| Box::pin(change(&context.author, database, name.clone(), body.clone()))).await
+            let services = context.services()?;
+            retry_on_conflict(|| Box::pin(change(&context.author, services, name.clone(), body.clone()))).await
         })
 }
 
 /// Adds or replaces a remote. Returns `None` if the stored remote changed in the meantime, so that the caller retries.
-async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiResult<Option<AddedRemote>> {
+async fn add(author: &Author, services: &Services, request: NewRemote) -> ApiResult<Option<AddedRemote>> {
     let NewRemote {
         name,
         s3,
@@ -64,7 +64,7 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         replace,
         if_missing,
     } = request;
-    let remotes = database.imports.remotes();
+    let remotes = services.imports.remotes();
     let secret = secret.map(|secret| secret.0.trim().to_owned());
     let stored = remotes.current(&name).await?;
     let mut generated = None;
@@ -79,11 +79,11 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         }
         (None, Some(url), None, None) if region.is_none() => {
             let events_per_request = check_batch(events_per_request.unwrap_or(1))?;
-            let secret = if secret.is_some() { secret } else { stored_signing_secret(database, &name, stored.as_ref()).await? };
+            let secret = if secret.is_some() { secret } else { stored_signing_secret(services, &name, stored.as_ref()).await? };
             let secret = if let Some(secret) = secret {
                 secret
             } else {
-                let new_secret = cairn_remote::new_secret(&*database.random);
+                let new_secret = cairn_remote::new_secret(&*services.random);
                 generated = Some(Secret(new_secret.clone()));
                 new_secret
             };
@@ -108,20 +108,20 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
     if stored.as_ref().is_some_and(|old| belongs_to_other_tenants(&old.record, is_s3)) {
         allow.retain(|grant| grant.tenant.is_some());
     }
-    let grants = grants(database, allow, is_s3).await?;
+    let grants = grants(services, allow, is_s3).await?;
     let definition = Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags };
     if if_missing && let Some(stored) = &stored {
         return Err(existing(&name, &remotes.definition(&name, stored).await?, &definition, events_per_request));
     }
     let Some(added) = remotes.put(author, &name, stored, definition, replace, true).await? else { return Ok(None) };
-    Ok(Some(AddedRemote { secret: generated, ..added_view(database, name, added).await? }))
+    Ok(Some(AddedRemote { secret: generated, ..added_view(services, name, added).await? }))
 }
 
 /// The secret of the remote that a request replaces, if that is a webhook.
-async fn stored_signing_secret(database: &Database, name: &str, stored: Option<&StoredRemote>) -> ApiResult<Option<String>> {
+async fn stored_signing_secret(services: &Services, name: &str, stored: Option<&StoredRemote>) -> ApiResult<Option<String>> {
     match stored {
         Some(old) if matches!(old.record.service, RemoteService::Webhook { .. }) => {
-            Ok(Some(database.imports.remotes().definition(name, old).await?.secret))
+            Ok(Some(services.imports.remotes().definition(name, old).await?.secret))
         }
         _ => Ok(None),
     }
@@ -164,11 +164,11 @@ fn existing(name: &str, old: &Definition, new: &Definition, batch: Option<u32>) 
     ApiError::new(FailureCode::InUse, message)
 }
 
-async fn change(author: &Author, database: &Database, name: String, mut request: RemoteChange) -> ApiResult<Option<AddedRemote>> {
+async fn change(author: &Author, services: &Services, name: String, mut request: RemoteChange) -> ApiResult<Option<AddedRemote>> {
     if request == RemoteChange::default() {
         return Err(ApiError::invalid("name something to change; see `cairn admin remote set --help`"));
     }
-    let remotes = database.imports.remotes();
+    let remotes = services.imports.remotes();
     let missing = || ApiError::not_found(format!("there is no remote {name:?}; see `cairn admin remote list`"));
     let stored = remotes.current(&name).await?.ok_or_else(missing)?;
     let old = remotes.definition(&name, &stored).await?;
@@ -176,8 +176,8 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     change_connection(&mut new, &mut request)?;
     new.backlog_max = check_backlog(request.backlog_limit.take().unwrap_or(new.backlog_max))?;
     let is_s3 = matches!(new.service, RemoteService::S3 { .. });
-    let removed = grants_to_remove(database, std::mem::take(&mut request.disallow), is_s3).await?;
-    let added = grants(database, std::mem::take(&mut request.allow), is_s3).await?;
+    let removed = grants_to_remove(services, std::mem::take(&mut request.disallow), is_s3).await?;
+    let added = grants(services, std::mem::take(&mut request.allow), is_s3).await?;
     // Each option that applies has been taken out of the request.
     if request != RemoteChange::default() {
         return Err(ApiError::invalid(format!(
@@ -195,7 +195,7 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     // A change of only the grants or the limit also works while the remote is down.
     let connects = old.service != new.service || old.ca != new.ca || old.secret != new.secret;
     let Some(added) = remotes.put(author, &name, Some(stored), new, true, connects).await? else { return Ok(None) };
-    added_view(database, name, added).await.map(Some)
+    added_view(services, name, added).await.map(Some)
 }
 
 /// Applies the options for the service, the secret and the CA that fit this kind of remote, and takes them out of the request.
@@ -247,16 +247,16 @@ fn change_connection(new: &mut Definition, request: &mut RemoteChange) -> ApiRes
 
 /// Like [`grants`], but a tenant can also be given as `#ID`. Earlier releases left a deleted tenant's grants behind, and such a
 /// tenant has no name any more.
-async fn grants_to_remove(database: &Database, disallow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
+async fn grants_to_remove(services: &Services, disallow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
     let deleted = |grant: &RemoteGrant| TenantNames::parse_unknown(grant.tenant.as_deref()?);
     let (by_id, by_name): (Vec<_>, _) = disallow.into_iter().partition(|grant| deleted(grant).is_some());
-    let mut removed = grants(database, by_name, is_s3).await?;
+    let mut removed = grants(services, by_name, is_s3).await?;
     removed.extend(by_id.into_iter().map(|grant| records::RemoteGrant { tenant: deleted(&grant), bucket: grant.bucket }));
     Ok(removed)
 }
 
-async fn added_view(database: &Database, name: String, Added { record, problem, warnings }: Added) -> ApiResult<AddedRemote> {
-    Ok(AddedRemote { remote: view(database, name, record).await?, secret: None, problem, warnings })
+async fn added_view(services: &Services, name: String, Added { record, problem, warnings }: Added) -> ApiResult<AddedRemote> {
+    Ok(AddedRemote { remote: view(services, name, record).await?, secret: None, problem, warnings })
 }
 
 fn s3_url(url: &str, is_virtual_hosted: bool) -> String {
@@ -283,7 +283,7 @@ fn too_many_grants() -> ApiError {
     ApiError::invalid(format!("a remote can allow at most {GRANTS_MAX} tenants or buckets"))
 }
 
-async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
+async fn grants(services: &Services, allow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
     if allow.len() > GRANTS_MAX {
         return Err(too_many_grants());
     }
@@ -300,15 +300,18 @@ async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> Ap
                 "an S3 remote allows destination buckets, such as backups or backup-*. Others allow only tenants",
             ));
         }
-        let tenant =
-            if tenant.as_deref() == Some("*") { None } else { Some(find_tenant(&database.store, tenant.as_deref()).await?.id) };
+        let tenant = if tenant.as_deref() == Some("*") {
+            None
+        } else {
+            Some(find_tenant(&services.first.store, tenant.as_deref()).await?.id)
+        };
         grants.push(records::RemoteGrant { tenant, bucket });
     }
     Ok(grants)
 }
 
-async fn view(database: &Database, name: String, record: RemoteRecord) -> ApiResult<Remote> {
-    let tenants = TenantNames::read(&database.store, record.grants.iter().filter_map(|grant| grant.tenant)).await?;
+async fn view(services: &Services, name: String, record: RemoteRecord) -> ApiResult<Remote> {
+    let tenants = TenantNames::read(&services.first.store, record.grants.iter().filter_map(|grant| grant.tenant)).await?;
     let mut allow = Vec::new();
     for records::RemoteGrant { tenant, bucket } in record.grants {
         let tenant = tenant.map_or_else(|| "*".to_owned(), |id| tenants.known(id));

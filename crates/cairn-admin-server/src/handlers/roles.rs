@@ -9,11 +9,11 @@ use cairn_types::records::RoleRecord;
 use super::keys::{self, KeyNames};
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Services};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListRoles(query)| list(context.database()?, query).await)
+        .on(async |context, endpoints::ListRoles(query)| list(context.services()?, query).await)
         .on(async |context, endpoints::CreateRole(body)| create(&context.author, &context.admin, body, &context.caller).await)
         .on(async |context, endpoints::DeleteRole(name, query)| {
             Ok(context.directory()?.delete_role(&context.author, query.tenant.as_deref(), &name).await.map(|()| Empty {})?)
@@ -21,10 +21,11 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 /// Returns `None` if the key is not a role.
-async fn view(database: &Database, names: &mut KeyNames, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
+async fn view(services: &Services, names: &mut KeyNames, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
     let Some(RoleRecord { name, issuer, subjects, claims }) = found.details.role.clone() else { return Ok(None) };
-    let Key { access_key_id: id, tenant, account, account_id, grants, scope, description, created, last_used, .. } =
-        names.key(database, found).await?;
+    let Key {
+        access_key_id: id, tenant, account, account_id, grants, scope, description, managed_by, created, last_used, ..
+    } = names.key(services, found).await?;
     let arn = role_arn(&tenant, &name);
     let claims = claims.into_iter().collect();
     Ok(Some(Role {
@@ -40,35 +41,37 @@ async fn view(database: &Database, names: &mut KeyNames, found: AccessKeyInfo) -
         grants,
         scope,
         description,
+        managed_by,
         created,
         last_used,
     }))
 }
 
-async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> {
+async fn list(services: &Services, filter: RoleFilter) -> ApiResult<List<Role>> {
     let RoleFilter { tenant, bucket, reaches, description, after, limit } = filter;
     let filter = KeyFilter { tenant, bucket, reaches, description, ..KeyFilter::default() };
-    let page = database.directory.list_roles(&filter, after.as_deref(), limit.0).await?;
+    let page = services.directory.list_roles(&filter, after.as_deref(), limit.0).await?;
     let mut names = KeyNames::default();
     let mut items = Vec::new();
-    names.read(database, &page.keys).await?;
+    names.read(services, &page.keys).await?;
     for found in page.keys {
-        items.extend(view(database, &mut names, found).await?);
+        items.extend(view(services, &mut names, found).await?);
     }
     Ok(List::new(items, page.next))
 }
 
 async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate::caller::Caller) -> ApiResult<Role> {
-    let database = admin.database()?;
-    let NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope } = request;
+    let services = admin.services()?;
+    let NewRole { name, tenant, account, description, managed_by, issuer, subjects, claims, grants, scope } = request;
     let issuer = configured_issuer(admin.oidc_issuers.get().map_or(&[], Vec::as_slice), issuer.as_deref())?;
     let role = RoleRecord { name, issuer, subjects, claims: claims.into_iter().collect() };
     let grants = keys::named_grants(grants)?;
     let scope = keys::stored_scope(scope);
     let description = description.unwrap_or_default();
-    let request = KeyRequest { tenant, account, grants, scope, description, ..KeyRequest::default() };
-    let created = database.directory.create_role(author, role, request, &caller.actor()).await?;
-    let role = view(database, &mut KeyNames::of_new(&created), created.key).await?;
+    let request =
+        KeyRequest { tenant, account, grants, scope, description, issuer: managed_by.map(Into::into), ..KeyRequest::default() };
+    let created = services.directory.create_role(author, role, request, &caller.actor()).await?;
+    let role = view(services, &mut KeyNames::of_new(&created), created.key).await?;
     role.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
 }
 

@@ -9,7 +9,7 @@ use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-use crate::{Admin, Database, outage};
+use crate::{Admin, Database, Services, outage};
 
 /// The deadline for the catalog to return the last scan's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,12 +21,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
-    let first = admin.database()?;
+    let services = admin.services()?;
     let jobs = super::jobs::list(admin).await?.items;
     let waiting = jobs.into_iter().filter(|job| job.name == "conversion").find_map(|job| job.waiting);
-    let layouts = first.store.class_layouts().await?;
-    let reads: Vec<_> = first.databases().map(|database| database.store.class_report()).collect();
-    let (reports, unavailable) = outage::read_each(first, reads).await?;
+    let layouts = services.first.store.class_layouts().await?;
+    let reads: Vec<_> = services.databases().map(|database| database.store.class_report()).collect();
+    let (reports, unavailable) = outage::read_each(services, reads).await?;
     // The usage is shown only if every database is available and has a report, because a partial sum would look complete.
     let reports: Option<Vec<_>> =
         if unavailable.is_empty() { reports.into_iter().map(|(_, report)| report).collect() } else { None };
@@ -60,7 +60,7 @@ fn total_usage(reports: &[(ClassReport, Duration)], index: usize, layouts: Layou
 
 async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
     let class = StorageClass::parse_typed(name).map_err(ApiError::not_found)?;
-    let store = &admin.database()?.store;
+    let store = &admin.services()?.first.store;
     let is_coded = request.layout == ClassLayout::ErasureCoded;
     if request.accept_shared_disks && !is_coded {
         return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));
@@ -95,9 +95,9 @@ pub fn may_have_shards(database: &Database) -> bool {
 }
 
 /// The sums over all databases, if any data is erasure-coded or waits for conversion.
-pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
+pub async fn erasure_coding(services: &Services) -> Option<api::ErasureCoding> {
     let mut sum = api::ErasureCoding::default();
-    for database in first.databases().filter(|database| may_have_shards(database)) {
+    for database in services.databases().filter(|database| may_have_shards(database)) {
         // The values in memory are the fallback if the catalog does not respond in time.
         let (mut layouts, mut report) = database.store.recent_class_report();
         let reading = database.store.if_available(Box::pin(database.store.current_class_report()));

@@ -18,7 +18,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePage> {
-    let store = &context.database()?.store;
+    let store = &context.services()?.first.store;
     let tracer = context.admin.tracer.get().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let tenant = selected_tenant(store, query.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let cursor = query.cursor.clone();
@@ -32,7 +32,7 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
         && let Some(name) = bucket
         && alias_bucket_id(&name).is_none()
         && let Ok(Ok(None)) =
-            timeout(LOOKUP_TIMEOUT, context.database()?.objects.bucket(tenant.unwrap_or(TenantId::DEFAULT), &name)).await
+            timeout(LOOKUP_TIMEOUT, context.services()?.objects.bucket(tenant.unwrap_or(TenantId::DEFAULT), &name)).await
     {
         let whose = if tenant.is_some() { "The tenant" } else { "The default tenant" };
         page.warnings.push(format!("{whose} has no bucket {name}. If the trace stays empty, check the name."));

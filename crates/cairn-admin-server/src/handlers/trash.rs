@@ -9,7 +9,7 @@ use cairn_types::TenantId;
 use cairn_types::records::UsageRecord;
 
 use super::buckets;
-use crate::Database;
+use crate::Services;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_for_removal, parse_new_name};
@@ -20,17 +20,17 @@ use cairn_admin_api::{BucketRemoval, Empty, FailureCode, List, TenantFilter, Tra
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::TrashBucket(name, query, _)| {
-            put(&context.author, context.database()?, &name, &query, &context.caller).await
+            put(&context.author, context.services()?, &name, &query, &context.caller).await
         })
-        .on(async |context, endpoints::ListTrash(query)| list(context.database()?, query, &context.caller).await)
+        .on(async |context, endpoints::ListTrash(query)| list(context.services()?, query, &context.caller).await)
         .on(async |context, endpoints::RestoreBucket(id, query, body)| {
-            let database = context.database()?;
+            let services = context.services()?;
             let name = body.name.as_deref().map(parse_new_name).transpose()?;
-            let restored = database
+            let restored = services
                 .directory
                 .restore_bucket(&context.author, &id, query.tenant.as_deref(), name, &context.caller.actor())
                 .await?;
-            buckets::get(database, Some(&tenant_name(database, restored.tenant).await?), restored.name.as_str()).await
+            buckets::get(services, Some(&tenant_name(services, restored.tenant).await?), restored.name.as_str()).await
         })
         .on(async |context, endpoints::PurgeTrashedBucket(id, _)| {
             match context.directory()?.purge_bucket(&context.author, &id).await {
@@ -42,18 +42,18 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-async fn list(database: &Database, filter: TenantFilter, caller: &Caller) -> ApiResult<List<TrashedBucket>> {
-    let unavailable = database.stores.unavailable();
-    let page = database.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0, &caller.actor()).await?;
+async fn list(services: &Services, filter: TenantFilter, caller: &Caller) -> ApiResult<List<TrashedBucket>> {
+    let unavailable = services.stores.unavailable();
+    let page = services.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0, &caller.actor()).await?;
     let next = next_position(&page, |last| trash_id(last.id));
-    let items = views(database, page.entries).await?;
+    let items = views(services, page.entries).await?;
     // An outage may have ended or begun during the reads, so the list names the unavailable databases of both moments.
-    Ok(List::new(items, next).without(unavailable).without(database.stores.unavailable()))
+    Ok(List::new(items, next).without(unavailable).without(services.stores.unavailable()))
 }
 
 async fn put(
     author: &Author,
-    database: &Database,
+    services: &Services,
     name: &str,
     removal: &BucketRemoval,
     caller: &Caller,
@@ -67,13 +67,13 @@ async fn put(
     } else {
         DeletedBy::StoreAdministrator
     };
-    let bucket = find_for_removal(database, name, removal).await?;
-    match database.directory.trash_bucket(author, &bucket, by).await {
+    let bucket = find_for_removal(services, name, removal).await?;
+    match services.directory.trash_bucket(author, &bucket, by).await {
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }
         outcome => {
-            let mut shown = views(database, vec![outcome?]).await?;
+            let mut shown = views(services, vec![outcome?]).await?;
             shown.pop().ok_or_else(|| StoreError::NoSuchBucket.into())
         }
     }
@@ -90,15 +90,15 @@ fn retained(name: &str, refusal: LockRefusal) -> String {
 }
 
 /// Converts the buckets to the API's type, with their usage. Skips a bucket that was purged in the meantime.
-async fn views(database: &Database, all: Vec<Found>) -> ApiResult<Vec<TrashedBucket>> {
+async fn views(services: &Services, all: Vec<Found>) -> ApiResult<Vec<TrashedBucket>> {
     let mut usage = BTreeMap::new();
-    for (number, store) in database.stores.all().iter().enumerate() {
+    for (number, store) in services.stores.all().iter().enumerate() {
         let ids: Vec<_> = all.iter().map(|found| found.id).filter(|id| id.database() == number).collect();
         if !ids.is_empty() {
             usage.extend(store.if_available(store.usages(&ids)).await?);
         }
     }
-    let names = TenantNames::read(&database.store, all.iter().map(|found| found.tenant)).await?;
+    let names = TenantNames::read(&services.first.store, all.iter().map(|found| found.tenant)).await?;
     Ok(all.into_iter().filter_map(|found| usage.get(&found.id).map(|usage| view(&names, found, usage))).collect())
 }
 
@@ -119,6 +119,6 @@ fn view(names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket
 }
 
 /// Returns an empty name if the tenant was deleted.
-async fn tenant_name(database: &Database, id: TenantId) -> ApiResult<String> {
-    Ok(database.directory.tenant(id).await?.map_or_default(|tenant| tenant.name.to_string()))
+async fn tenant_name(services: &Services, id: TenantId) -> ApiResult<String> {
+    Ok(services.directory.tenant(id).await?.map_or_default(|tenant| tenant.name.to_string()))
 }

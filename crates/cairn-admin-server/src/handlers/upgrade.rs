@@ -1,25 +1,27 @@
 //! Reports and finalizes the upgrade to this gateway's store format (U1, U2).
 
 use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus, endpoints};
+use cairn_remote::imports::Imports;
+use cairn_store::api::Author;
 use cairn_types::StoreFormat;
 use futures::future::join_all;
 
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
-use crate::{Database, outage};
+use crate::{Services, outage};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::GetUpgrade()| status(context.database()?).await)
-        .on(async |context, endpoints::FinalizeUpgrade(_)| finalize(context.database()?).await)
+        .on(async |context, endpoints::GetUpgrade()| status(context.services()?).await)
+        .on(async |context, endpoints::FinalizeUpgrade(_)| finalize(context.services()?).await)
 }
 
 /// Combines the status of all databases. An unavailable database may be in any state, so the status then claims neither a
 /// finalized upgrade nor a possible rollback.
-pub async fn status(first: &Database) -> ApiResult<UpgradeStatus> {
-    let reads: Vec<_> = first.databases().map(|database| database.store.format_status()).collect();
-    let (known, unavailable_databases) = outage::read_each(first, reads).await?;
+pub async fn status(services: &Services) -> ApiResult<UpgradeStatus> {
+    let reads: Vec<_> = services.databases().map(|database| database.store.format_status()).collect();
+    let (known, unavailable_databases) = outage::read_each(services, reads).await?;
     let mut databases = Vec::new();
     for (database, status) in known {
         databases.push(DatabaseFormat {
@@ -51,24 +53,25 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
 
 /// Finalizes the upgrade in all databases. A failure in one does not cancel the others, and repeating the request completes the
 /// upgrade.
-pub async fn finalize(first: &Database) -> ApiResult<UpgradeStatus> {
+pub async fn finalize(services: &Services) -> ApiResult<UpgradeStatus> {
     let incomplete = |cause: String| {
         let message =
             format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize-format --apply` again.");
         ApiError::new(FailureCode::OutcomeUnknown, message)
     };
-    let outcomes = join_all(first.databases().map(|database| database.store.raise_format(StoreFormat::CURRENT))).await;
+    let outcomes = join_all(services.databases().map(|database| database.store.raise_format(StoreFormat::CURRENT))).await;
     for (database, outcome) in outcomes.into_iter().enumerate() {
         outcome.map_err(|error| incomplete(format!("cannot finalize catalog database {database}: {error}")))?;
     }
-    let started = first.store.start_sign_on_period(wall_time()).await;
-    started.map_err(|error| incomplete(format!("cannot set the expiry of people's keys: {error}")))?;
-    if !first.additional.is_empty() {
-        // The store key is created now instead of on first use, so that backups of the first database have it before any
-        // additional database needs it.
-        first.store.ensure_store_key().await.map_err(|error| incomplete(format!("cannot create the store key: {error}")))?;
+    let converted = services.directory.convert_sentences(Author::SETUP).await;
+    converted.map_err(|error| incomplete(format!("cannot store the issuers of keys: {error}")))?;
+    for database in services.databases() {
+        let converted = Imports::convert_sentences(&database.store).await;
+        converted.map_err(|error| incomplete(format!("cannot convert the records of imports: {error}")))?;
     }
-    status(first).await.map_err(|error| incomplete(error.message))
+    let started = services.first.store.start_sign_on_period(wall_time()).await;
+    started.map_err(|error| incomplete(format!("cannot set the expiry of people's keys: {error}")))?;
+    status(services).await.map_err(|error| incomplete(error.message))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use cairn_store::directory::TenantNames;
 use cairn_types::BucketId;
 
 use super::buckets;
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::name_tenants;
 use crate::routes::Routes;
@@ -21,31 +21,31 @@ const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListAllBuckets(query)| list(context.database()?, query).await)
-        .on(async |context, endpoints::GetUsageSummary()| summary(context.database()?).await)
+        .on(async |context, endpoints::ListAllBuckets(query)| list(context.services()?, query).await)
+        .on(async |context, endpoints::GetUsageSummary()| summary(context.services()?).await)
 }
 
-async fn list(database: &Database, TenantFilter { tenant, after, limit }: TenantFilter) -> ApiResult<List<Bucket>> {
+async fn list(services: &Services, TenantFilter { tenant, after, limit }: TenantFilter) -> ApiResult<List<Bucket>> {
     if tenant.is_some() {
-        return buckets::list(database, BucketSearch { tenant, prefix: None, after, limit }).await;
+        return buckets::list(services, BucketSearch { tenant, prefix: None, after, limit }).await;
     }
     let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of buckets");
     let after = after.map(|text| text.parse().map(BucketId).map_err(invalid)).transpose()?;
-    let page = database.store.scan_buckets(after, limit.0).await?;
+    let page = services.first.store.scan_buckets(after, limit.0).await?;
     let next = next_position(&page, |last| last.id.0.to_string());
     let ids: Vec<_> = page.entries.iter().map(|bucket| bucket.id).collect();
-    let names = TenantNames::read(&database.store, page.entries.iter().map(|bucket| bucket.record.tenant));
-    let (names, found) = tokio::join!(names, database.store.buckets_by_id(&ids));
+    let names = TenantNames::read(&services.first.store, page.entries.iter().map(|bucket| bucket.record.tenant));
+    let (names, found) = tokio::join!(names, services.first.store.buckets_by_id(&ids));
     let entries = found?.into_values().filter(|bucket| bucket.record.trashed.is_none()).map(Into::into).collect();
-    Ok(List::new(buckets::views(database, &names?, entries).await?, next))
+    Ok(List::new(buckets::views(services, &names?, entries).await?, next))
 }
 
-async fn summary(database: &Database) -> ApiResult<UsageSummary> {
+async fn summary(services: &Services) -> ApiResult<UsageSummary> {
     let mut scans = Vec::new();
-    for store in database.stores.additional() {
+    for store in services.stores.additional() {
         scans.push(tokio::time::timeout(ADDITIONAL_TIMEOUT, store.if_available(Box::pin(store.all_usage()))));
     }
-    let (first, additional) = tokio::join!(database.store.all_usage(), futures::future::join_all(scans));
+    let (first, additional) = tokio::join!(services.first.store.all_usage(), futures::future::join_all(scans));
     let (mut counted, elsewhere): (Vec<_>, Vec<_>) = first?.into_iter().partition(|bucket| bucket.id.database() == 0);
     // The first database has only the names of the other databases' buckets. Their usage is unknown until their own database's
     // scan succeeds.
@@ -72,6 +72,6 @@ async fn summary(database: &Database) -> ApiResult<UsageSummary> {
         }
     }
     let tenants = summary.largest.iter_mut().chain(&mut summary.nearly_full).map(|bucket| &mut bucket.tenant).collect();
-    name_tenants(&database.store, tenants).await?;
+    name_tenants(&services.first.store, tenants).await?;
     Ok(summary)
 }

@@ -25,5 +25,5 @@ pub async fn rewrap(admin: &Admin, request: RewrapMasterKeys) -> ApiResult<Expor
         ApiError::invalid("Vault wraps none of this gateway's master keys. To move to Vault, see docs/how-to/vault.md.")
     })?;
     let keys = vault.rewrap(request).await.map_err(|reason| ApiError::invalid(format!("{reason}. Nothing was written.")))?;
-    Ok(ExportedMasterKeys { store: admin.database()?.backend.store().to_string(), keys, unverified: None })
+    Ok(ExportedMasterKeys { store: admin.services()?.first.backend.store().to_string(), keys, unverified: None })
 }

@@ -6,7 +6,7 @@ use cairn_admin_api::{NEARLY_FULL, Warnings, endpoints};
 use cairn_store::directory::{ExpiringKeys, TenantNames};
 use cairn_store::metering::QuotaUse;
 
-use crate::Database;
+use crate::Services;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 use crate::views::iso8601;
@@ -18,11 +18,11 @@ const PEOPLE_NAMED_MAX: usize = 10;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetWarnings()| {
-        let database = context.database()?;
+        let services = context.services()?;
         let (quotas, logs, people) = tokio::join!(
-            check("the tenants' quotas", of_quotas(database)),
-            check("the server access logs", of_logs(database)),
-            check("the keys of people", of_people(database))
+            check("the tenants' quotas", of_quotas(services)),
+            check("the server access logs", of_logs(services)),
+            check("the keys of people", of_people(services))
         );
         let own_log = context.admin.log_check.get().and_then(|check| check());
         let manifests = context.admin.manifest_findings.lock().clone();
@@ -37,11 +37,11 @@ async fn check(subject: &str, findings: impl Future<Output = ApiResult<Vec<Strin
     found.unwrap_or_else(|error| vec![format!("The state of {subject} is unknown: {}", error.message)])
 }
 
-async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
-    let mut quotas = database.metering.tenant_quotas().await?;
+async fn of_quotas(services: &Services) -> ApiResult<Vec<String>> {
+    let mut quotas = services.metering.tenant_quotas().await?;
     quotas.retain(|quota| quota.percent >= NEARLY_FULL);
     quotas.sort_by_key(|quota| std::cmp::Reverse(quota.percent));
-    let names = TenantNames::read(&database.store, quotas.iter().map(|quota| quota.tenant)).await?;
+    let names = TenantNames::read(&services.first.store, quotas.iter().map(|quota| quota.tenant)).await?;
     let describe = |QuotaUse { tenant, percent }| {
         let name = names.known(tenant);
         let effect = if percent < 100 { "" } else { ", so it can store neither objects nor logs" };
@@ -49,19 +49,19 @@ async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
             "The tenant {name} uses {percent}% of its quota{effect}. Raise it with `cairn admin tenant set {name} --size SIZE`."
         )
     };
-    let outage = cairn_admin_api::describe_outage(&database.stores.unavailable());
+    let outage = cairn_admin_api::describe_outage(&services.stores.unavailable());
     let outdated = outage.map(|outage| format!("The tenants' quotas use the last known sizes, because {outage}."));
     Ok(quotas.into_iter().map(describe).chain(outdated).collect())
 }
 
-async fn of_people(database: &Database) -> ApiResult<Vec<String>> {
-    let mut people = database.directory.expiring_keys().await?;
+async fn of_people(services: &Services) -> ApiResult<Vec<String>> {
+    let mut people = services.directory.expiring_keys().await?;
     let others = match people.len().saturating_sub(PEOPLE_NAMED_MAX) {
         0 => None,
         count => Some(format!("The keys of {count} more people expire soon. `cairn admin key list` shows the dates.")),
     };
     people.truncate(PEOPLE_NAMED_MAX);
-    let names = TenantNames::read(&database.store, people.iter().map(|person| person.tenant)).await?;
+    let names = TenantNames::read(&services.first.store, people.iter().map(|person| person.tenant)).await?;
     let describe = |ExpiringKeys { tenant, person, deadline, .. }| {
         format!(
             "The access keys of {person} in the tenant {} expire on {:.10}, unless that person signs in to the console.",
@@ -72,9 +72,9 @@ async fn of_people(database: &Database) -> ApiResult<Vec<String>> {
     Ok(people.into_iter().map(describe).chain(others).collect())
 }
 
-async fn of_logs(database: &Database) -> ApiResult<Vec<String>> {
-    let warnings = database.server_logs.warnings().await?;
-    let names = TenantNames::read(&database.store, warnings.iter().map(|warning| warning.bucket.tenant)).await?;
+async fn of_logs(services: &Services) -> ApiResult<Vec<String>> {
+    let warnings = services.server_logs.warnings().await?;
+    let names = TenantNames::read(&services.first.store, warnings.iter().map(|warning| warning.bucket.tenant)).await?;
     let describe = |cairn_s3::server_log::Warning { bucket, text }| {
         format!("Bucket {} of the tenant {}: {text}", bucket.name, names.known(bucket.tenant))
     };

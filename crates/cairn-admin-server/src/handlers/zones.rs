@@ -40,16 +40,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// The status, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
-    let first = super::gate::open_database(admin).await?;
+    let services = super::gate::open_services(admin).await?;
     // A gateway stays ready while it waits for a failover. A held primary (P12) is reported as not ready, because a hold does not
     // end by itself.
-    let hold = if first.backend.divergence().holders.is_empty() { None } else { first.catalog.outage_cause() };
+    let hold = if services.first.backend.divergence().holders.is_empty() { None } else { services.first.catalog.outage_cause() };
     let reason = hold.map(str::to_owned).or_else(|| admin.readiness().err());
-    let others: Vec<_> = first.additional.iter().map(|additional| status_of_additional(admin, additional)).collect();
+    let others: Vec<_> = services.additional.iter().map(|additional| status_of_additional(admin, additional)).collect();
     let (mut status, others, quorums) = tokio::join!(
-        Box::pin(status_of(admin, first, reason, CATALOG_TIMEOUT)),
+        Box::pin(status_of(admin, &services.first, reason, CATALOG_TIMEOUT)),
         futures::future::join_all(others),
-        Box::pin(super::quorums::all(first))
+        Box::pin(super::quorums::all(services))
     );
     status.quorums = quorums;
     for (number, (other, is_available)) in (1..).zip(others) {
@@ -65,10 +65,10 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
             drain.done = false;
         }
     }
-    status.erasure_coding = super::storage_classes::erasure_coding(first).await;
+    status.erasure_coding = super::storage_classes::erasure_coding(services).await;
     let total_bytes = largest_size(&status.zones);
     add_rebuild_progress(&mut status.zones, total_bytes);
-    let total = |counter| first.databases().map(|database| database.store.jobs().counts()[counter]).sum::<u64>();
+    let total = |counter| services.databases().map(|database| database.store.jobs().counts()[counter]).sum::<u64>();
     status.repair.bytes_per_second = Some(total(repair::REPAIR_BYTES_PER_SECOND)).filter(|rate| *rate > 0);
     status.repair.limit_bytes_per_second = Some(total(repair::REPAIR_LIMIT)).filter(|limit| *limit > 0);
     let has_backlog = status.repair.incomplete_blobs > 0 || status.repair.rebuilding;
@@ -248,6 +248,7 @@ async fn zones_of(admin: &Admin, database: &Database) -> (Vec<api::Zone>, ZoneSe
             kept_aside: database.backend.slots[index.get()].kept_aside(),
             notices: database.backend.notices(index),
             has_corrupt_catalog: false,
+            awaits_tls: database.backend.awaits_tls(index),
             takes_writes: is_open && health.writes_pass && !is_unwritable && !full.contains(index),
             takes_reads: (is_open || is_read_only) && health.reads_pass,
             is_full: is_open && (health.is_full || full.contains(index)),
@@ -269,7 +270,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
     let verdict = database.store.replicator().verdict_within(wait);
     let wrong_versions = database.audits.wrong_versions(wait);
     let (mut backlog, verdict, wrong_versions, catalog_time_lag_seconds) =
-        tokio::join!(backlog(database, wait), verdict, wrong_versions, catalog_time_lag(database, wait));
+        tokio::join!(backlog(database, wait), verdict, wrong_versions, catalog_time_lag(admin, wait));
     if verdict.is_healthy()
         && verdict.has_losses
         && let Some(backlog) = &mut backlog
@@ -326,8 +327,8 @@ fn mark_rebuilding(database: &Database, zones: &mut [api::Zone], backlog: Backlo
 }
 
 /// How many seconds catalog time is behind the wall clock (T1).
-async fn catalog_time_lag(database: &Database, wait: Duration) -> Option<i64> {
-    let now = tokio::time::timeout(wait, now(database)).await.ok()?.ok()?;
+async fn catalog_time_lag(admin: &Admin, wait: Duration) -> Option<i64> {
+    let now = tokio::time::timeout(wait, now(admin.services().ok()?)).await.ok()?.ok()?;
     Some(now.lag().as_secs().cast_signed() - now.lead().as_secs().cast_signed())
 }
 

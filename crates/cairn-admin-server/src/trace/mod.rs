@@ -202,10 +202,14 @@ impl Job for TraceJob {
 impl Admin {
     /// Lets traces see this gateway's requests, under this name. Call it once, after [`Admin::opened`].
     pub fn start_tracing(&self, gateway: String) {
-        let Some(database) = self.database.get() else { return };
-        let catalog = database.catalog.is_shared().then(|| database.catalog.clone());
-        let tracer = Arc::clone(self.tracer.get_or_init(|| Tracer::new(gateway, catalog, Arc::clone(&database.random))));
-        database.store.config().views.subscribe(&tracer);
-        database.store.jobs().start(Registration::new("trace", INTERVAL, move |_| TraceJob(Arc::clone(&tracer))).cancellable());
+        let Some(services) = self.services.get() else { return };
+        let catalog = services.first.catalog.is_shared().then(|| services.first.catalog.clone());
+        let tracer = Arc::clone(self.tracer.get_or_init(|| Tracer::new(gateway, catalog, Arc::clone(&services.random))));
+        services.first.store.config().views.subscribe(&tracer);
+        services
+            .first
+            .store
+            .jobs()
+            .start(Registration::new("trace", INTERVAL, move |_| TraceJob(Arc::clone(&tracer))).cancellable());
     }
 }

@@ -92,8 +92,8 @@ impl Administrator<'_> {
         cairn_jobs::spawn_bounded(async move {
             tokio::time::sleep(delay).await;
             if let (Some(admin), Ok(request)) = (admin.upgrade(), request)
-                && let Ok(database) = admin.database()
-                && database.directory.has_key(&id).await.unwrap_or(true)
+                && let Ok(services) = admin.services()
+                && services.directory.has_key(&id).await.unwrap_or(true)
             {
                 cairn_admin_server::console::respond(&admin, from, &viewer, request.map(Into::into)).await;
             }

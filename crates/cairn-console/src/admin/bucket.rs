@@ -31,10 +31,10 @@ impl<'a> ManagedBucket<'a> {
         if let Some(problem) = &found.problem {
             return Err(Problem::unavailable(format!("The bucket {name} cannot be read: {problem}.")));
         }
-        let database = administrator.visit.database()?;
-        let owner = database.directory.tenant_by_name(&found.tenant).await?.ok_or(StoreError::NoSuchBucket)?.id;
-        let stored = database.objects.bucket(owner, &found.name).await?.ok_or(StoreError::NoSuchBucket)?;
-        let inherited_block = database.objects.inherited_block(owner).await?;
+        let services = administrator.visit.services()?;
+        let owner = services.directory.tenant_by_name(&found.tenant).await?.ok_or(StoreError::NoSuchBucket)?.id;
+        let stored = services.objects.bucket(owner, &found.name).await?.ok_or(StoreError::NoSuchBucket)?;
+        let inherited_block = services.objects.inherited_block(owner).await?;
         Ok(Self { administrator, tenant, name, found, stored, inherited_block, resource: OnceLock::new() })
     }
 

@@ -1,6 +1,8 @@
 //! Lists, creates and narrows access keys.
 
-use cairn_admin_api::{Access, CreatedKey, Grant, Key, KeyFilter, KeyOwner, KeyScope, NarrowKey, NewKey, Scope, endpoints};
+use cairn_admin_api::{
+    Access, CreatedKey, Grant, Key, KeyFilter, KeyOwner, KeyScope, ManagedBy, NarrowKey, NewKey, Scope, endpoints,
+};
 use cairn_admin_server::Authority;
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
@@ -16,10 +18,10 @@ const CHOICES_MAX: u32 = 1000;
 /// The most keys that a bucket's page shows.
 const OF_BUCKET_MAX: usize = 20;
 
-/// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the key's description.
-pub fn resource(key: &Key) -> Option<&str> {
-    let (resource, _) = key.description.strip_prefix("Kubernetes ")?.split_once(" (")?;
-    if resource.contains('/') { Some(resource) } else { None }
+/// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to.
+pub fn resource(key: &Key) -> Option<String> {
+    let Some(ManagedBy::Operator { namespace, name, .. }) = &key.managed_by else { return None };
+    Some(format!("{namespace}/{name}"))
 }
 
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
@@ -59,7 +61,7 @@ fn row(key: Key) -> impl Values {
         key.grants.iter().filter_map(|grant| if grant.scope == Scope::Tenant { Some("*") } else { grant.bucket.as_deref() });
     let level = key.grants.first().map(|grant| grant.access);
     values! {
-        permissions: cairn_admin_client::key_permissions(&key), resource: resource(&key).map(str::to_owned),
+        permissions: cairn_admin_client::key_permissions(&key), resource: resource(&key),
         is_root: key.grants.iter().any(|grant| grant.scope == Scope::Store),
         // The values of the form that narrows the key.
         buckets: names.collect::<Vec<_>>().join(", "),
@@ -99,7 +101,7 @@ pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
 /// revoked when the person is removed.
 async fn own_account(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Option<String>> {
     let Some(key) = &administrator.key else { return Ok(None) };
-    let own = administrator.visit.database()?.directory.tenant(key.tenant).await?;
+    let own = administrator.visit.services()?.directory.tenant(key.tenant).await?;
     let is_own_tenant = own.is_some_and(|own| own.name.as_str() == tenant);
     Ok(if is_own_tenant { Some(key.account_name.to_string()) } else { None })
 }

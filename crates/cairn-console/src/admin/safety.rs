@@ -59,7 +59,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let backlog = if can_finish { backlog(&status) } else { None };
     Ok(values! {
         verdict: verdict(&status, &databases), zones: status.zones.iter().map(describe).collect::<Vec<_>>(),
-        shared_notices, clustered: administrator.visit.database()?.catalog.is_shared(),
+        shared_notices, clustered: administrator.visit.services()?.first.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         root_keys: root_keys.as_ref().map(cairn_admin_client::root_key_warnings),
         gate_findings: status.gate_findings(),

@@ -17,7 +17,7 @@ use crate::values::{Values, values};
 const VERSION: &str = "2012-10-17";
 
 pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
-    let database = page.visit.database()?;
+    let services = page.visit.services()?;
     let text = page.stored(&POLICY).await?.text;
     let (_, statements) = parse(&text)?;
     let published: Vec<_> = statements.iter().filter_map(|statement| published_prefix(page.name, statement)).collect();
@@ -26,7 +26,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
     let administered = facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec();
     // The warnings reveal which users exist, so only a session that may change the policy gets them.
     let warnings = match page.known(POLICY.write) {
-        Some(found) => database.policy_warnings(found).await?,
+        Some(found) => services.policy_warnings(found).await?,
         None => Vec::new(),
     };
     let keys = match &page.admin {
@@ -39,7 +39,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
         has_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true)),
         object_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
-        base_url: found.map(|found| format!("{}/{}/", database.endpoints.url.origin(), public_name(found))),
+        base_url: found.map(|found| format!("{}/{}/", services.endpoints.url.origin(), public_name(found))),
         lacks: page.lacks(&POLICY),
     })
 }

@@ -139,7 +139,7 @@ impl BucketPage<'_> {
         let listed = self.known(Action::ListBucketVersions);
         let usage = match listed {
             Some(bucket) => {
-                let store = self.visit.database()?.stores.get(bucket.id.database())?;
+                let store = self.visit.services()?.stores.get(bucket.id.database())?;
                 Some(store.if_available(Box::pin(store.usage(bucket.id))).await?)
             }
             None => None,
@@ -161,7 +161,7 @@ impl BucketPage<'_> {
             Content::Objects(_) | Content::Activity => self.admin.as_ref().map(|admin| &*admin.stored),
         };
         let Some(bucket) = known else { return Ok(Managers::default()) };
-        let directory = &self.visit.database()?.directory;
+        let directory = &self.visit.services()?.directory;
         let Some(tenant) = directory.tenant(bucket.tenant).await? else { return Ok(Managers::default()) };
         // Either record shows that a manifest declares the bucket, and neither is always present. Release 0.6.0 recorded only the
         // applied fields, and a manifest without a configuration has no applied fields.

@@ -87,7 +87,7 @@ impl Rules {
     pub async fn page(&self, page: &BucketPage<'_>) -> Outcome<impl Values> {
         let document = page.stored(self.setting).await?.document()?;
         let found = page.known(self.setting.read);
-        let endpoints = &page.visit.database()?.endpoints;
+        let endpoints = &page.visit.services()?.endpoints;
         let lacks = page.lacks(self.setting);
         let choices = match (self.setting.subresource, found) {
             (kind @ ("notification" | "replication"), Some(found)) if lacks.is_none() => {
@@ -248,12 +248,12 @@ pub async fn preview_lifecycle(page: &BucketPage<'_>, action: &str) -> Outcome<i
     }
     let _permit = PREVIEWS.try_acquire().map_err(|_| Problem::unavailable("Other previews are running. Try again in 10 s."))?;
     cairn_s3::operation::parse_lifecycle(document.as_bytes())?;
-    let database = page.visit.database()?;
+    let services = page.visit.services()?;
     // The admin API's errors can name servers, so `Problem::internal` logs them instead of showing them to a key's holder.
     let tenant =
-        TenantNames::default().name(&database.store, page.own_key()?.user.key.tenant).await.map_err(Problem::internal)?;
+        TenantNames::default().name(&services.first.store, page.own_key()?.user.key.tenant).await.map_err(Problem::internal)?;
     let step = |request| {
-        cairn_admin_server::console::preview_lifecycle(database, Some(&tenant), page.name, request).map_err(Problem::internal)
+        cairn_admin_server::console::preview_lifecycle(services, Some(&tenant), page.name, request).map_err(Problem::internal)
     };
     preview_in_steps(document, step).await
 }

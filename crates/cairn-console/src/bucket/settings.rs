@@ -17,7 +17,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
     // Only the errors of this read matter: it refuses a key that may not read settings, and reports a missing bucket.
     page.stored(&VERSIONING).await?;
     let warnings = match page.known(LOGGING.read) {
-        Some(found) => page.visit.database()?.server_logs.warnings_of(found).await,
+        Some(found) => page.visit.services()?.server_logs.warnings_of(found).await,
         None => Vec::new(),
     };
     let may_empty = page.writer().await.is_ok_and(|writer| writer.offers(Action::DeleteObject, ""));
@@ -95,6 +95,6 @@ async fn check_kms_key(page: &BucketPage<'_>, id: &str) -> Outcome<()> {
     }
     let Some(name) = kms_key_name(id).map_err(StoreError::Key)? else { return Ok(()) };
     let mode = EncryptionMode::Kms { tenant, key: Some(name), context: None, bucket_key: false };
-    NewKey::generate(mode, WrappingKey::Managed(page.visit.database()?.objects.key_service())).await?;
+    NewKey::generate(mode, WrappingKey::Managed(page.visit.services()?.objects.key_service())).await?;
     Ok(())
 }

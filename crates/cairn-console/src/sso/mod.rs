@@ -128,7 +128,7 @@ impl SingleSignOn {
                 "Single sign-on works only at {url}. Open that address, or set --console-url."
             )));
         }
-        let attempt = Attempt(sessions::secret(&*visit.database()?.random));
+        let attempt = Attempt(sessions::secret(&*visit.services()?.random));
         let location = self.provider.authorization_url(format!("{url}{CALLBACK}"), &attempt).await;
         let Ok(location) = location else {
             let problem = Problem::unavailable("The gateway cannot use the identity provider. Its log has the cause.");
@@ -155,7 +155,7 @@ impl SingleSignOn {
         let roles = tenants.iter().map(stored_role).collect::<Vec<_>>();
         let chosen = membership.as_ref().map(stored_role);
         let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &roles, membership: chosen.as_ref() };
-        let (id, removed) = visit.database()?.directory.record_sign_on(&Author::job("SignOn", "single sign-on"), sign_on).await?;
+        let (id, removed) = visit.services()?.directory.record_sign_on(&Author::job("SignOn", "single sign-on"), sign_on).await?;
         if membership.is_none() && !is_store_administrator {
             let omits_groups = claims.omits_groups();
             tracing::warn!(target: AUDIT_LOG, from, name, subject, omits_groups, "console: sign-in refused: the roles file gives this person no role");
@@ -221,7 +221,7 @@ impl SingleSignOn {
         let roles = tokio::task::spawn_blocking(move || Roles::load(&path)).await.map_err(Problem::internal)?;
         let mut granted = roles.map_err(Problem::internal)?.granted(|name, value| claims.has(name, value));
         for (tenant, access) in std::mem::take(&mut granted.tenants).into_iter().take(TENANTS_MAX) {
-            if visit.database()?.directory.tenant_by_name(&tenant).await?.is_some() {
+            if visit.services()?.directory.tenant_by_name(&tenant).await?.is_some() {
                 granted.tenants.push((tenant, access));
             } else {
                 tracing::warn!(tenant, "console: the roles file names a tenant that does not exist");

@@ -38,7 +38,7 @@ pub async fn folders(user: &User<'_>) -> Outcome {
 /// The remotes that an administrator has granted to the bucket's tenant (N6): those for replication with their buckets, or else
 /// those for notifications.
 pub async fn remotes(visit: &Visit, tenant: TenantId, replicates: bool) -> Option<impl Values + use<>> {
-    let page = visit.database().ok()?.imports.remotes().list(None, REMOTES_MAX).await.ok()?;
+    let page = visit.services().ok()?.imports.remotes().list(None, REMOTES_MAX).await.ok()?;
     let mut remotes = BTreeSet::new();
     let mut buckets = BTreeSet::new();
     for (name, RemoteRecord { service, grants, .. }) in page.entries {

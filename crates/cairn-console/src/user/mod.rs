@@ -85,11 +85,11 @@ impl<'v> User<'v> {
                 "A bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and starts and ends with a letter or digit.",
             ));
         }
-        let store = &self.visit.database()?.objects;
+        let store = &self.visit.services()?.objects;
         let tenant = self.key.tenant;
         // Some pages show a bucket's size and settings without an S3 request, so the suspension is checked here too (M4).
-        self.visit.database()?.metering.check_suspension(tenant, false).await?;
-        let found = Box::pin(self.visit.database()?.read_bucket(&self.key.tenant_name, name, store.bucket(tenant, name))).await?;
+        self.visit.services()?.metering.check_suspension(tenant, false).await?;
+        let found = Box::pin(self.visit.services()?.read_bucket(&self.key.tenant_name, name, store.bucket(tenant, name))).await?;
         let inherited_block = store.inherited_block(tenant).await?;
         Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block, as_of: None })
     }
@@ -114,7 +114,7 @@ impl<'v> User<'v> {
 
     /// The URL of the S3 API, without a trailing slash.
     fn endpoint(&self) -> Outcome<String> {
-        Ok(self.visit.database()?.endpoints.url.origin())
+        Ok(self.visit.services()?.endpoints.url.origin())
     }
 
     /// The condition keys of a request that [`S3Request`] sends. `prefix` is that of a listing.
@@ -185,7 +185,7 @@ impl InBucket<'_> {
         if !self.user.visit.is_get()
             && let Some(found) = &self.found
         {
-            bucket.as_of = Some(AsOf(Arc::new(self.user.visit.database()?.objects.current_bucket(found.id).await?)));
+            bucket.as_of = Some(AsOf(Arc::new(self.user.visit.services()?.objects.current_bucket(found.id).await?)));
         }
         Ok(bucket)
     }
@@ -271,7 +271,7 @@ impl InBucket<'_> {
         let Err(problem) = self.request(Method::DELETE).bytes().await else { return Ok(()) };
         if problem.reason == Some(ProblemReason::BucketNotEmpty)
             && let Some(found) = &self.found
-            && too_many_uploads(&*self.user.visit.database()?.objects, found.id).await.is_some()
+            && too_many_uploads(&*self.user.visit.services()?.objects, found.id).await.is_some()
         {
             let message = "The bucket has too many incomplete uploads. Empty it first, in its settings.".to_owned();
             return Err(Problem { message, ..problem });

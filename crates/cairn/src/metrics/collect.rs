@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, ZonePhase};
-use cairn_admin_server::{Admin, Database, TenantNames, zone_status};
+use cairn_admin_server::{Admin, Database, Services, TenantNames, zone_status};
 use cairn_catalog::CatalogLoad;
 use cairn_console::sso::SignOnCounts;
 use cairn_metrics::Exposition;
@@ -27,7 +27,7 @@ use super::families::*;
 use super::process::Process;
 use crate::logging::{self, Log};
 use crate::placement::PlacementCheck;
-use crate::tls::Certificates;
+use crate::tls::Reloadable;
 
 /// The label for all buckets without their own metrics. It is not a valid bucket name.
 const OTHER_BUCKETS: &str = "_other";
@@ -45,7 +45,7 @@ const STATES: [&str; 9] =
 pub async fn collect(
     admin: &Arc<Admin>,
     service: Option<&S3Service>,
-    certificates: &[Arc<Certificates>],
+    certificates: &[Arc<dyn Reloadable>],
     sign_ons: &SignOnCounts,
 ) -> String {
     let mut text = Exposition::new();
@@ -69,20 +69,20 @@ pub async fn collect(
         .sample(&["refused"], sign_ons.refused.get())
         .sample(&["failed"], sign_ons.failed.get());
     promotion_gates(&mut text, &cairn_admin_server::promotion_gates(admin).await);
-    if let Ok(first) = admin.database() {
-        audit_trail(&mut text, first);
+    if let Ok(services) = admin.services() {
+        audit_trail(&mut text, services);
         if let Some(service) = service {
-            buckets(&mut text, service, first).await;
+            buckets(&mut text, service, services).await;
         }
         if let Ok(status) = zone_status(admin).await {
-            let stores: Vec<_> = first.databases().map(|database| database.store.status()).collect();
-            zones(&mut text, first, &status, &stores);
-            catalog(&mut text, first);
+            let stores: Vec<_> = services.databases().map(|database| database.store.status()).collect();
+            zones(&mut text, services, &status, &stores);
+            catalog(&mut text, services);
             quorums(&mut text, &status.quorums);
-            load(&mut text, first).await;
-            review(&mut text, first).await;
-            shards(&mut text, first).await;
-            backups(&mut text, admin, first).await;
+            load(&mut text, services).await;
+            review(&mut text, services).await;
+            shards(&mut text, services).await;
+            backups(&mut text, admin, services).await;
             if let Some(lag) = status.catalog_time_lag_seconds {
                 text.single(&CATALOG_TIME_LAG, lag);
             }
@@ -90,9 +90,9 @@ pub async fn collect(
             if let Some(found) = status.verdict {
                 verdict(&mut text, found);
             }
-            jobs(&mut text, first);
-            storage_classes(&mut text, first, status.erasure_coding.unwrap_or_default());
-            data_path(&mut text, first, &stores);
+            jobs(&mut text, services);
+            storage_classes(&mut text, services, status.erasure_coding.unwrap_or_default());
+            data_path(&mut text, services, &stores);
         }
     }
     if let Some(process) = Process::read() {
@@ -150,48 +150,48 @@ fn requests(text: &mut Exposition, service: &S3Service) {
     text.single(&S3_CONNECTIONS, metrics.connections());
 }
 
-fn audit_trail(text: &mut Exposition, first: &Database) {
-    let lines = first.server_logs.counts();
+fn audit_trail(text: &mut Exposition, services: &Services) {
+    let lines = services.server_logs.counts();
     text.single(&BUCKET_LOG_LINES, lines.delivered.get());
     text.family(&BUCKET_LOG_LOST).sample(&["refused"], lines.refused.get()).sample(&["memory"], lines.overflowed.get());
     text.single(&BUCKET_LOG_CAPPED, lines.capped.get());
-    text.single(&BUCKET_LOG_LAG, first.server_logs.lag().as_secs());
-    text.single(&HISTORY_LOST, first.store.jobs().counts()[cairn_store::history::ENTRIES_LOST]);
+    text.single(&BUCKET_LOG_LAG, services.server_logs.lag().as_secs());
+    text.single(&HISTORY_LOST, services.first.store.jobs().counts()[cairn_store::history::ENTRIES_LOST]);
 }
 
-fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
+fn tls(text: &mut Exposition, certificates: &[Arc<dyn Reloadable>]) {
     let all: Vec<_> = certificates.iter().map(|certificates| certificates.status()).collect();
     let mut samples = text.family(&TLS_RELOADS);
     for status in &all {
-        let listener = status.purpose.name();
+        let listener = status.name.as_str();
         samples.sample(&[listener, "replaced"], status.replaced).sample(&[listener, "failed"], status.failed);
     }
     let mut samples = text.family(&TLS_STALE);
     for status in &all {
-        samples.sample(&[status.purpose.name()], u8::from(status.is_stale));
+        samples.sample(&[&status.name], u8::from(status.is_stale));
     }
     let mut samples = text.family(&TLS_NOT_BEFORE);
     for status in &all {
         if let Some(not_before) = status.not_before_seconds {
-            samples.sample(&[status.purpose.name()], not_before);
+            samples.sample(&[&status.name], not_before);
         }
     }
     let mut samples = text.family(&TLS_NOT_AFTER);
     for status in &all {
         if let Some(not_after) = status.not_after_seconds {
-            samples.sample(&[status.purpose.name()], not_after);
+            samples.sample(&[&status.name], not_after);
         }
     }
 }
 
 /// Reads the tenants' names, or returns none after an error or at the deadline. The scrape must succeed without a catalog
 /// primary, so that it can report that there is none.
-async fn tenant_names(database: &Database, tenants: Vec<TenantId>, until: Instant) -> TenantNames {
-    let names = tokio::time::timeout_at(until, TenantNames::read(&database.store, tenants)).await;
+async fn tenant_names(services: &Services, tenants: Vec<TenantId>, until: Instant) -> TenantNames {
+    let names = tokio::time::timeout_at(until, TenantNames::read(&services.first.store, tenants)).await;
     names.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database) {
+async fn buckets(text: &mut Exposition, service: &S3Service, services: &Services) {
     let table = &service.metrics().buckets;
     // A tenant name may have been reused. Buckets with the same labels are then summed, because a series may appear only once.
     let mut counted: BTreeMap<(String, String), Vec<&BucketCounts>> = BTreeMap::new();
@@ -199,13 +199,13 @@ async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database
     let until = Instant::now() + USAGE_TIMEOUT;
     let entries: Vec<_> = table.each().collect();
     let tenants = entries.iter().map(|(tenant, ..)| *tenant).collect();
-    let names = tenant_names(database, tenants, until).await;
+    let names = tenant_names(services, tenants, until).await;
     for (tenant, bucket, counts) in entries {
         let series = (names.known(tenant), bucket.to_string());
         used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
     }
-    let held = usages(database, used, until).await;
+    let held = usages(services, used, until).await;
     counted.entry((String::new(), OTHER_BUCKETS.to_owned())).or_default().push(table.other());
     let sum = |all: &[&BucketCounts], of: fn(&BucketCounts) -> u64| all.iter().map(|counts| of(counts)).sum::<u64>();
     let mut samples = text.family(&BUCKET_REQUESTS);
@@ -235,16 +235,16 @@ async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database
 
 /// Returns the usage of each bucket that responds in time. An unavailable database does not block the others.
 async fn usages<Series: Ord + Send>(
-    database: &Database,
+    services: &Services,
     used: BTreeMap<Series, (TenantId, &BucketName)>,
     until: Instant,
 ) -> BTreeMap<Series, UsageRecord> {
     let names: Vec<_> = used.values().map(|(tenant, name)| (*tenant, (*name).clone())).collect();
-    let Ok(Ok(ids)) = tokio::time::timeout_at(until, database.store.bucket_ids_by_name(&names)).await else {
+    let Ok(Ok(ids)) = tokio::time::timeout_at(until, services.first.store.bucket_ids_by_name(&names)).await else {
         return BTreeMap::new();
     };
     let mut reads = Vec::new();
-    for (number, store) in database.stores.all().iter().enumerate() {
+    for (number, store) in services.stores.all().iter().enumerate() {
         let own: Vec<_> = ids.iter().flatten().copied().filter(|id| id.database() == number).collect();
         reads.push(tokio::time::timeout_at(until, async move { store.if_available(Box::pin(store.usages(&own))).await }));
     }
@@ -278,7 +278,7 @@ fn state(phase: &ZonePhase) -> &'static str {
     }
 }
 
-fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, stores: &[StoreStatus]) {
+fn zones(text: &mut Exposition, services: &Services, status: &api::StoreStatus, stores: &[StoreStatus]) {
     let zones = &status.zones;
     let mut samples = text.family(&ZONE_STATE);
     for zone in zones {
@@ -306,7 +306,7 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));
 
-    zone_operations(text, first, zones);
+    zone_operations(text, services, zones);
     let mut samples = text.family(&ZONE_UNANSWERED);
     for (index, zone) in zones.iter().enumerate() {
         samples.sample(&[&zone.name], total(stores, |status| status.zones[index].write_bytes));
@@ -319,14 +319,18 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     }
     let mut samples = text.family(&ZONE_UNSUPPORTED);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(zones) {
-        samples.sample(&[&zone.name], first.backend.unsupported_servers(index) as u64);
+        samples.sample(&[&zone.name], services.first.backend.unsupported_servers(index) as u64);
+    }
+    let mut samples = text.family(&ZONE_AWAITS_TLS);
+    for zone in zones {
+        samples.sample(&[&zone.name], u8::from(zone.awaits_tls));
     }
     let mut samples = text.family(&ZONE_VOLUMES);
     for zone in zones {
         samples.sample(&[&zone.name, "missing"], zone.missing_volumes.len() as u64);
         samples.sample(&[&zone.name, "quarantined"], zone.quarantined_volumes.len() as u64);
     }
-    let Some(log) = first.backend.log() else { return };
+    let Some(log) = services.first.backend.log() else { return };
     let statistics = log.statistics();
     let mut samples = text.family(&ZONE_LAG);
     for (zone, index) in zones.iter().zip(ZoneIndex::ALL) {
@@ -339,9 +343,9 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
 }
 
 /// The chunk writes and reads of each zone, summed over the catalog databases.
-fn zone_operations(text: &mut Exposition, first: &Database, zones: &[api::Zone]) {
-    let mut operations = first.store.zone_operations();
-    for database in &first.additional {
+fn zone_operations(text: &mut Exposition, services: &Services, zones: &[api::Zone]) {
+    let mut operations = services.first.store.zone_operations();
+    for database in &services.additional {
         for (all, counts) in operations.as_flattened_mut().iter_mut().zip(database.store.zone_operations().as_flattened()) {
             all.times.add(&counts.times);
             all.bytes += counts.bytes;
@@ -400,14 +404,14 @@ fn quorums(text: &mut Exposition, quorums: &[api::Quorum]) {
     each(&CATALOG_QUORUM_MISSING, &api::Quorum::missing);
 }
 
-fn catalog(text: &mut Exposition, first: &Database) {
-    text.single(&CATALOG_PRIMARY, u8::from(first.has_primaries()));
-    let is_disabled = first.databases().any(|database| database.backend.standby_reads_disabled().is_some());
+fn catalog(text: &mut Exposition, services: &Services) {
+    text.single(&CATALOG_PRIMARY, u8::from(services.has_primaries()));
+    let is_disabled = services.databases().any(|database| database.backend.standby_reads_disabled().is_some());
     text.single(&CATALOG_STANDBY_READS_DISABLED, u8::from(is_disabled));
-    let divergences: Vec<_> = first.databases().map(|database| database.backend.divergence()).collect();
+    let divergences: Vec<_> = services.databases().map(|database| database.backend.divergence()).collect();
     text.single(&CATALOG_HELD, u8::from(divergences.iter().any(|divergence| !divergence.holders.is_empty())));
     text.single(&CATALOG_SERVERS_AHEAD, divergences.iter().map(|divergence| divergence.too_far_ahead.len() as u64).sum::<u64>());
-    let Some(log) = first.backend.log() else { return };
+    let Some(log) = services.first.backend.log() else { return };
     let statistics = log.statistics();
     text.family(&CATALOG_COMMANDS).histogram(&[], &statistics.batch_commands.snapshot(), 1);
     text.family(&CATALOG_BYTES).histogram(&[], &statistics.batch_bytes.snapshot(), 1);
@@ -417,11 +421,11 @@ fn catalog(text: &mut Exposition, first: &Database) {
     text.single(&CATALOG_EPOCH, log.epoch());
 }
 
-async fn load(text: &mut Exposition, first: &Database) {
+async fn load(text: &mut Exposition, services: &Services) {
     let mut load = CatalogLoad::default();
-    first.databases().for_each(|database| database.catalog.add_load(&mut load));
+    services.databases().for_each(|database| database.catalog.add_load(&mut load));
     let tenants = load.waiting.keys().copied().collect();
-    let names = tenant_names(first, tenants, Instant::now() + TENANT_NAMES_TIMEOUT).await;
+    let names = tenant_names(services, tenants, Instant::now() + TENANT_NAMES_TIMEOUT).await;
     let mut waiting = BTreeMap::from([("default".to_owned(), 0)]);
     for (tenant, count) in load.waiting {
         *waiting.entry(names.known(tenant)).or_default() += count;
@@ -448,12 +452,12 @@ async fn load(text: &mut Exposition, first: &Database) {
 }
 
 /// Reports whether any catalog database needs a review. "No" is reported only if every database has responded.
-async fn review(text: &mut Exposition, first: &Database) {
-    let queries: Vec<_> = with_primary(first).map(|database| database.catalog.generations()).collect();
+async fn review(text: &mut Exposition, services: &Services) {
+    let queries: Vec<_> = with_primary(services).map(|database| database.catalog.generations()).collect();
     if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
-        let differs = with_primary(first).any(|database| database.backend.differs_from_catalog());
+        let differs = with_primary(services).any(|database| database.backend.differs_from_catalog());
         let is_needed = differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss);
-        let is_complete = all.len() == first.databases().count();
+        let is_complete = all.len() == services.databases().count();
         if is_needed || is_complete {
             text.single(&CATALOG_NEEDS_REVIEW, u8::from(is_needed));
         }
@@ -461,46 +465,46 @@ async fn review(text: &mut Exposition, first: &Database) {
 }
 
 /// The databases whose queries do not wait for a failover.
-fn with_primary(first: &Database) -> impl Iterator<Item = &Database> {
-    first.databases().filter(|database| database.backend.has_primary() && database.store.outage().is_none())
+fn with_primary(services: &Services) -> impl Iterator<Item = &Database> {
+    services.databases().filter(|database| database.backend.has_primary() && database.store.outage().is_none())
 }
 
 /// The availability of the additional databases, and what a restore has done to the names of their buckets.
-async fn shards(text: &mut Exposition, first: &Database) {
+async fn shards(text: &mut Exposition, services: &Services) {
     let mut samples = text.family(&CATALOG_DATABASE_AVAILABLE);
-    for (number, store) in first.stores.all().iter().enumerate().skip(1) {
+    for (number, store) in services.stores.all().iter().enumerate().skip(1) {
         samples.sample(&[&number.to_string()], u8::from(store.outage().is_none()));
     }
-    let (unreconciled_databases, unreachable_buckets) = if first.additional.is_empty() {
+    let (unreconciled_databases, unreachable_buckets) = if services.additional.is_empty() {
         (0, 0)
     } else {
-        if !first.backend.has_primary() {
+        if !services.first.backend.has_primary() {
             return;
         }
-        let reads = futures::future::try_join(first.stores.unreconciled(), first.stores.unreachable_buckets());
+        let reads = futures::future::try_join(services.stores.unreconciled(), services.stores.unreachable_buckets());
         let Ok(Ok((databases, buckets))) = tokio::time::timeout(USAGE_TIMEOUT, Box::pin(reads)).await else { return };
         (databases.len(), buckets.len())
     };
     text.single(&UNRECONCILED_DATABASES, unreconciled_databases);
     // A count of 0 proves nothing while a database is unavailable.
-    if unreachable_buckets > 0 || first.stores.unavailable().is_empty() {
+    if unreachable_buckets > 0 || services.stores.unavailable().is_empty() {
         text.single(&UNREACHABLE_BUCKETS, unreachable_buckets);
     }
 }
 
-async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
-    if database.backend.log().is_some() {
-        embedded_backups(text, admin, database).await;
+async fn backups(text: &mut Exposition, admin: &Admin, services: &Services) {
+    if services.first.backend.log().is_some() {
+        embedded_backups(text, admin, services).await;
     } else {
-        postgres_backups(text, database).await;
+        postgres_backups(text, services).await;
     }
 }
 
 /// What the backup tools of the PostgreSQL databases report.
-async fn postgres_backups(text: &mut Exposition, first: &Database) {
-    let queries: Vec<_> = with_primary(first).map(|database| database.backend.backup_report()).collect();
+async fn postgres_backups(text: &mut Exposition, services: &Services) {
+    let queries: Vec<_> = with_primary(services).map(|database| database.backend.backup_report()).collect();
     let Ok(Ok(reports)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await else { return };
-    let is_complete = reports.len() == first.databases().count();
+    let is_complete = reports.len() == services.databases().count();
     if is_complete {
         // `None` sorts first, so one database without a backup makes this 0.
         let points = reports.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));
@@ -515,9 +519,9 @@ async fn postgres_backups(text: &mut Exposition, first: &Database) {
     }
 }
 
-async fn embedded_backups(text: &mut Exposition, admin: &Admin, database: &Database) {
+async fn embedded_backups(text: &mut Exposition, admin: &Admin, services: &Services) {
     if let Ok(Ok(taken_ms)) =
-        tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(database.catalog.notes())).await
+        tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(services.first.catalog.notes())).await
     {
         text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
     }
@@ -567,8 +571,8 @@ fn verdict(text: &mut Exposition, verdict: api::Verdict) {
     text.single(&DATA_AGE, verdict.age_seconds);
 }
 
-fn storage_classes(text: &mut Exposition, first: &Database, coding: api::ErasureCoding) {
-    let reports: Vec<_> = first.databases().filter_map(|database| database.store.recent_class_report().1).collect();
+fn storage_classes(text: &mut Exposition, services: &Services, coding: api::ErasureCoding) {
+    let reports: Vec<_> = services.databases().filter_map(|database| database.store.recent_class_report().1).collect();
     let mut samples = text.family(&CLASS_BYTES);
     if !reports.is_empty() {
         for (index, class) in StorageClass::ALL.into_iter().enumerate() {
@@ -601,8 +605,8 @@ pub(super) fn job_health(text: &mut Exposition, jobs: &[JobStatus]) {
     each(&JOB_PANICS, |all| all.iter().map(|job| job.panics).sum());
 }
 
-fn jobs(text: &mut Exposition, first_database: &Database) {
-    let mut jobs: Vec<JobStatus> = first_database.databases().flat_map(|database| database.store.jobs().statuses()).collect();
+fn jobs(text: &mut Exposition, services: &Services) {
+    let mut jobs: Vec<JobStatus> = services.databases().flat_map(|database| database.store.jobs().statuses()).collect();
     jobs.sort_by(|first, second| first.name.cmp(&second.name));
     job_health(text, &jobs);
     let counts = Counts::total(&jobs);
@@ -653,14 +657,14 @@ fn jobs(text: &mut Exposition, first_database: &Database) {
     text.single(&SCRUB_BYTES, counts[scrub::BYTES_SCRUBBED]);
     text.single(&SCRUB_PERIOD, highest(scrub::SCRUB_PERIOD_SECONDS));
     text.single(&SCRUB_ESTIMATE, highest(scrub::SCRUB_ESTIMATE_SECONDS));
-    let scans = first_database.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
+    let scans = services.databases().map(|database| database.store.jobs().counts()[scrub::SCRUB_SCANS]);
     text.single(&SCRUB_SCANS, scans.min().unwrap_or(0));
     text.single(&ORPHANS_DELETED, counts[collector::ORPHANS_DELETED]);
 }
 
-fn data_path(text: &mut Exposition, first: &Database, stores: &[StoreStatus]) {
+fn data_path(text: &mut Exposition, services: &Services, stores: &[StoreStatus]) {
     let sum = |counter: fn(&Counters) -> &AtomicU64| -> u64 {
-        first.databases().map(|database| counter(database.store.counters()).load(Ordering::Relaxed)).sum()
+        services.databases().map(|database| counter(database.store.counters()).load(Ordering::Relaxed)).sum()
     };
     text.family(&CHUNKS_WRITTEN)
         .sample(&["safe"], sum(|all| &all.chunks_written))

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::placement::PlacementCheck;
-use crate::tls::Certificates;
+use crate::tls::Reloadable;
 
 /// The path with a series for every bucket. It is separate, so that Prometheus can scrape it less often or not at all.
 const BUCKETS_PATH: &str = "/metrics/buckets";
@@ -39,7 +39,7 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(9);
 /// The metrics endpoint and its data sources.
 pub struct Metrics {
     admin: Arc<Admin>,
-    certificates: Vec<Arc<Certificates>>,
+    certificates: Vec<Arc<dyn Reloadable>>,
     sign_ons: Arc<SignOnCounts>,
     service: OnceLock<S3Service>,
     placement: OnceLock<Arc<PlacementCheck>>,
@@ -49,7 +49,7 @@ pub struct Metrics {
 
 impl Metrics {
     /// Creates the endpoint before the store is open.
-    pub fn new(admin: Arc<Admin>, certificates: Vec<Arc<Certificates>>) -> Arc<Self> {
+    pub fn new(admin: Arc<Admin>, certificates: Vec<Arc<dyn Reloadable>>) -> Arc<Self> {
         Arc::new(Self {
             admin,
             certificates,
@@ -100,8 +100,8 @@ impl Metrics {
             return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD are allowed.\n");
         }
         let collecting = async {
-            match (path, self.admin.database()) {
-                (BUCKETS_PATH, Ok(database)) => sizes::collect(database).await,
+            match (path, self.admin.services()) {
+                (BUCKETS_PATH, Ok(services)) => sizes::collect(services).await,
                 (BUCKETS_PATH, Err(_)) => Ok(String::new()),
                 _ => Ok(self.text().await),
             }

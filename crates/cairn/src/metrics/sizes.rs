@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_server::{ApiResult, Database, TenantNames};
+use cairn_admin_server::{ApiResult, Services, TenantNames};
 use cairn_metrics::Exposition;
 
 use super::families::{
@@ -12,8 +12,8 @@ use super::families::{
 };
 
 /// Returns the latest sample in Prometheus's text format.
-pub async fn collect(database: &Database) -> ApiResult<String> {
-    let sizes = database.metering.bucket_sizes();
+pub async fn collect(services: &Services) -> ApiResult<String> {
+    let sizes = services.metering.bucket_sizes();
     let mut text = Exposition::new();
     if sizes.is_empty() {
         return Ok(text.finish());
@@ -22,8 +22,8 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     for size in sizes.iter() {
         *totals.entry(size.bucket.tenant).or_default() += size.bytes.0.iter().sum::<u64>();
     }
-    let names = TenantNames::all(&database.store).await?;
-    let limits = database.directory.all_limits().await?;
+    let names = TenantNames::all(&services.first.store).await?;
+    let limits = services.directory.all_limits().await?;
     let mut tenants = Vec::new();
     for (tenant, total) in totals {
         tenants.push((names.known(tenant), total, limits.get(&tenant).copied().unwrap_or_default()));
@@ -51,7 +51,7 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     for (tenant, termination) in limits.iter().filter_map(|(tenant, limits)| Some((*tenant, limits.termination?))) {
         samples.sample(&[&names.known(tenant)], termination.due.wall.0 / 1000);
     }
-    let expiring = database.directory.expiring_keys().await?;
+    let expiring = services.directory.expiring_keys().await?;
     text.family(&PERSON_KEYS_EXPIRING).sample(&[], expiring.iter().map(|person| person.keys as u64).sum::<u64>());
     Ok(text.finish())
 }

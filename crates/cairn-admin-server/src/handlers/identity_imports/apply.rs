@@ -10,12 +10,12 @@ use cairn_store::administration::{AdministrationError, Credentials, KeySource, N
 use cairn_store::api::Author;
 use cairn_store::directory::default_account;
 use cairn_store::entities::{Edit, Entities, Refusal};
-use cairn_types::AUDIT_LOG;
-use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
+use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyIssuer, KeyOrigin, KeyOwner};
+use cairn_types::{AUDIT_LOG, sentences};
 
 use super::entity_plan::{EntityPlan, EntityPlans, inline_policies};
 use super::key_plan::{DELETED, KeyPlan};
-use super::{CREATOR, EntityName, Import, entity_name};
+use super::{EntityName, Import, entity_name};
 use crate::error::ApiResult;
 use crate::lookup::{now, wall_time};
 
@@ -36,7 +36,7 @@ fn has_outcome(plans: &EntityPlans, name: &EntityName, outcome: IdentityOutcome)
 
 impl Import<'_> {
     fn entities(&self) -> Entities<'_> {
-        self.database.store.entities_of(self.tenant.id)
+        self.services.first.store.entities_of(self.tenant.id)
     }
 
     pub(super) async fn apply(&self, author: &Author, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
@@ -170,11 +170,11 @@ impl Import<'_> {
             enabled: wanted.enabled,
             links,
             documents,
-            source: self.source.clone(),
+            source: Some(self.source.clone()),
             ..old
         };
         if is_new {
-            let account = default_account(&self.database.store, &self.tenant).await?.id;
+            let account = default_account(&self.services.first.store, &self.tenant).await?.id;
             let created = entities.create(author, updated(EntityRecord::new(*kind, name, account, now)), &versions).await?;
             if !wanted.enabled {
                 entities.set_disabled_by_import(author, &created, Some(now)).await?;
@@ -196,12 +196,12 @@ impl Import<'_> {
     async fn withdraw(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
         let id = plan.report.access_key_id.as_deref().unwrap_or_default();
         if std::mem::take(&mut plan.revokes) {
-            self.database.directory.revoke_for_sync(author, id).await?;
+            self.services.directory.revoke_for_sync(author, id).await?;
             self.log("key", id, "removed");
         }
         if plan.enables == Some(false) {
             plan.enables = None;
-            self.database.directory.set_state_for_sync(author, id, false).await?;
+            self.services.directory.set_state_for_sync(author, id, false).await?;
             self.log("key", id, "disabled");
         }
         Ok(())
@@ -209,10 +209,10 @@ impl Import<'_> {
 
     /// Applies the part of a key's plan that gives access. It clears that part, so a second call does nothing.
     async fn provide(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
-        let store = &self.database.store;
+        let store = &self.services.first.store;
         let id = plan.report.access_key_id.clone().unwrap_or_default();
         if plan.enables.take().is_some() {
-            self.database.directory.set_state_for_sync(author, &id, true).await?;
+            self.services.directory.set_state_for_sync(author, &id, true).await?;
             self.log("key", &id, "enabled");
         }
         let Some(wanted) = plan.creates.take() else { return Ok(()) };
@@ -225,17 +225,18 @@ impl Import<'_> {
         };
         let mut expires = None;
         if let Some(ends) = wanted.expires {
-            let now = now(self.database).await?;
+            let now = now(self.services).await?;
             expires = Some(now.deadline(Duration::from_millis(ends.0.saturating_sub(now.wall.0))).catalog);
         }
-        let origin =
-            KeyOrigin { creator: self.source.as_ref().map(|source| format!("{CREATOR}{source}")), owner, ..KeyOrigin::default() };
+        let user = plan.report.user.chars().filter(|character| !character.is_control()).take(200).collect();
+        let issuer = KeyIssuer::Import { product: self.product.to_owned(), source: Some(self.source.clone()), user };
+        let description = issuer.description();
+        let creator = Some(format!("{}{}", sentences::IMPORT, self.source));
+        let origin = KeyOrigin { creator, owner, issuer: Some(issuer), ..KeyOrigin::default() };
         let details = KeyDetails { scope: wanted.scope(), expires_wall: wanted.expires, origin, ..KeyDetails::default() };
-        let user: String = plan.report.user.chars().filter(|character| !character.is_control()).take(200).collect();
-        let description = format!("Imported from {}: {user}", self.product);
         let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
         let source = if self.sync { KeySource::Sync } else { KeySource::Import };
-        match self.database.directory.import_key(author, new, &Credentials { source, ..wanted.credentials }).await {
+        match self.services.directory.import_key(author, new, &Credentials { source, ..wanted.credentials }).await {
             Err(AdministrationError::Refused(Refusal::InUse, _)) => plan.conclude(Conflict, DELETED),
             Err(AdministrationError::Refused(Refusal::Exists, _)) => {
                 plan.conclude(Conflict, "A key with this ID exists since the import started.");
@@ -256,7 +257,7 @@ impl Import<'_> {
     /// Writes one change to the audit log. The event of the request itself names the caller, but cannot name what changed.
     fn log(&self, kind: &str, name: &str, change: &str) {
         let tenant = self.tenant.name.as_str();
-        let source = self.source.as_deref();
+        let source = &self.source;
         tracing::info!(target: AUDIT_LOG, tenant, source, name, "administration: {kind} {change}");
     }
 }

@@ -7,7 +7,7 @@ use cairn_policy::foreign::ForeignIdentity;
 use cairn_store::administration::{AccessKeyInfo, Credentials};
 use cairn_store::directory::KeyEnd;
 use cairn_types::WallTime;
-use cairn_types::records::{Access, EntityKind, Grant, GrantScope, KeyScopeRecord};
+use cairn_types::records::{Access, EntityKind, Grant, GrantScope, KeyIssuer, KeyScopeRecord};
 
 use super::entity_plan::EntityPlans;
 use super::{Import, entity_name, source_of};
@@ -119,11 +119,9 @@ impl Import<'_> {
         for identity in &identities {
             plans.push(self.plan_key(identity, entities).await?);
         }
-        let is_from_here = |key: &AccessKeyInfo| {
-            self.is_from_older_import(key) || source_of(key).is_some_and(|own| Some(own) == self.source.as_deref())
-        };
+        let is_from_here = |key: &AccessKeyInfo| self.is_from_older_import(key) || source_of(key) == Some(&self.source);
         for key in self.keys.values().filter(|key| !exported.contains(&key.access_key_id) && is_from_here(key)) {
-            let user = key.description.split_once(": ").map_or("", |(_, user)| user);
+            let KeyIssuer::Import { user, .. } = &key.issuer else { continue };
             let mut plan = KeyPlan::new(user, Some(key.access_key_id.clone()));
             plan.report.notes.push("The export does not have it.".to_owned());
             self.plan_removal(&mut plan, key);
@@ -144,8 +142,8 @@ impl Import<'_> {
     }
 
     fn advice(&self, stored: &AccessKeyInfo, otherwise: &str) -> String {
-        let is_own = source_of(stored) == self.source.as_deref() || self.is_from_older_import(stored);
-        let sync = if is_own && !self.sync && self.source.is_some() { "import with --sync, or " } else { "" };
+        let is_own = source_of(stored) == Some(&self.source) || self.is_from_older_import(stored);
+        let sync = if is_own && !self.sync { "import with --sync, or " } else { "" };
         format!("To change that, {sync}{otherwise}.")
     }
 
@@ -181,7 +179,7 @@ impl Import<'_> {
         plan.report.disabled = !wanted.enabled || user.is_some_and(|user| !user.enabled);
         let differs = |key: &AccessKeyInfo| !key.enabled || !has_same_secret || wanted.difference(key).is_some();
         let may_revive = wanted.enabled && stored.is_none_or(|key| self.may_change(key) && differs(key));
-        let end = if may_revive { self.database.directory.key_end(id).await? } else { None };
+        let end = if may_revive { self.services.directory.key_end(id).await? } else { None };
         if let Some(stored) = stored {
             if end == Some(KeyEnd::ByAdministrator) {
                 plan.report.disabled |= !stored.enabled;
@@ -189,7 +187,7 @@ impl Import<'_> {
             } else {
                 self.plan_change(&mut plan, wanted, stored);
             }
-        } else if self.database.directory.has_key(id).await? {
+        } else if self.services.directory.has_key(id).await? {
             plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
         } else if end == Some(KeyEnd::ByAdministrator) {
             plan.conclude(IdentityOutcome::Conflict, DELETED);

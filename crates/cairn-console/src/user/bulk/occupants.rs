@@ -132,5 +132,5 @@ fn has_same_headers(own: &HeaderMap, theirs: &HeaderMap) -> bool {
 async fn stored(bucket: &InBucket<'_>, key: &str) -> Option<ObjectHead> {
     let key = key.parse().ok()?;
     let request = GetObject { bucket: bucket.found.as_ref()?.id, key, version_id: None, part_number: None };
-    bucket.user.visit.database().ok()?.objects.head_object(request).await.ok()
+    bucket.user.visit.services().ok()?.objects.head_object(request).await.ok()
 }

@@ -65,15 +65,15 @@ impl Space {
         // A move within the bucket needs one spare object, unless finishing an earlier move frees one.
         let bucket_objects = if is_within_bucket { u64::from(self.freed_objects == 0) } else { self.objects };
 
-        let database = destination.user.visit.database()?;
-        let usage = database.stores.get(bucket.id.database())?.usage(bucket.id).await?;
+        let services = destination.user.visit.services()?;
+        let usage = services.stores.get(bucket.id.database())?.usage(bucket.id).await?;
         let fits_in_freed_room = is_temporary && tenant_bytes == 0 && self.freed_objects > 0;
         let addition = Addition { data: Some(tenant_bytes), metadata };
         let (lacking, bytes) = if exceeds(usage.total_bytes(), bucket_bytes, bucket.quota.bytes) {
             (Some("bucket"), bucket_bytes)
         } else if exceeds(usage.objects, bucket_objects, bucket.quota.objects) {
             (Some("objects"), tenant_bytes)
-        } else if fits_in_freed_room || database.metering.has_room(bucket, addition).await? {
+        } else if fits_in_freed_room || services.metering.has_room(bucket, addition).await? {
             (None, tenant_bytes)
         } else {
             (Some("size"), tenant_bytes)

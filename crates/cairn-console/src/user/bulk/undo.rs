@@ -58,7 +58,7 @@ pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>
     // This listing only checks that the key may list the folder's versions, because the plan reveals the same (K4).
     Query { kind: Kind::Versions, prefix: &folder.key, has_folders: false }.page(bucket, None, 1).await?;
     let found = bucket.found.as_ref().ok_or(StoreError::NoSuchBucket)?;
-    let store = bucket.user.visit.database()?.stores.get(found.id.database())?;
+    let store = bucket.user.visit.services()?.stores.get(found.id.database())?;
     let now = WallTime(bucket.user.visit.console.now_ms());
     let mut rewind = store.begin_rewind(found, WallTime(to), &folder.key, now).await?;
     // Only these two fields are taken from the page's progress. The rest is rebuilt, because the page could send any prefix.
