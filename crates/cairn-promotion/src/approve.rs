@@ -9,9 +9,10 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{Cluster, FAILOVER, LEADER};
 use crate::keys::Change;
 use crate::member::Member;
+use crate::permits::Permits;
 use crate::refusal::explain;
 use crate::survey::Survey;
-use crate::{disk, failures};
+use crate::{creation, disk, failures};
 
 /// The length of a gateway's lease (P4).
 pub const LEASE: Duration = Duration::from_secs(3);
@@ -32,7 +33,8 @@ enum Outcome {
 /// for the refusal.
 pub async fn run(member: &Member) -> Result<(), String> {
     let start = Instant::now();
-    let mut hook = Hook { member, lock: None, timeout: Cluster::default().ttl(), has_reported_disk: false };
+    let mut hook =
+        Hook { member, lock: None, permits: Permits::default(), timeout: Cluster::default().ttl(), has_reported_disk: false };
     let mut logged = String::new();
     loop {
         let reason = match hook.attempt().await {
@@ -55,6 +57,7 @@ struct Hook<'a> {
     member: &'a Member,
     /// The revision of this member's leader key, and when the hook first saw it.
     lock: Option<(i64, Instant)>,
+    permits: Permits,
     /// How long the hook retries. This is Patroni's `ttl`, because a refusal keeps the member out of the leader race for that
     /// long.
     timeout: Duration,
@@ -71,8 +74,7 @@ impl Hook<'_> {
             return Ok(Outcome::Refused(format!("{} holds the leader lock", cluster.leader().unwrap_or("no member"))));
         }
         let record = match cluster.record() {
-            Ok(Some(record)) => record,
-            Ok(None) => return Ok(Outcome::Refused("the promotion gate is off, so it approves nothing".to_owned())),
+            Ok(record) => record,
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
         if let Err(reason) = cluster.check_size().and_then(|()| crate::settings::check_candidate(&self.member.config, &cluster)) {
@@ -82,6 +84,7 @@ impl Hook<'_> {
         // changed, that wait starts again.
         self.lock.take_if(|(revision, _)| *revision != cluster.revision(LEADER));
         let (_, seen) = *self.lock.get_or_insert((cluster.revision(LEADER), Instant::now()));
+        let Some(record) = record else { return Box::pin(self.approve_first(&cluster, asked >= seen + LEASE)).await };
         if asked < seen + LEASE && !leases_ended_with_lock(&cluster, &record) {
             return Ok(Outcome::Pending("a gateway may still have a lease".to_owned()));
         }
@@ -114,6 +117,27 @@ impl Hook<'_> {
                 Ok(Outcome::Pending(format!("{server} must restart before its approval can be withdrawn")))
             }
             Decision::Refuse(refusal) => self.refuse(&cluster, &record, &survey, &refusal).await,
+        }
+    }
+
+    /// Decides without a record.
+    async fn approve_first(&mut self, cluster: &Cluster, is_fenced: bool) -> Result<Outcome, String> {
+        let Member { name, keys, config, .. } = self.member;
+        if let Some(data_dir) = &config.data_dir {
+            disk::check(name, data_dir)?;
+        }
+        if creation::has_only_copy(cluster, name) {
+            tracing::info!("{name} is promoted without a record, because no other member has its database");
+            return Ok(Outcome::Approved);
+        }
+        match creation::prove(self.member, cluster, &mut self.permits, name, is_fenced).await {
+            Ok(record) if creation::write(keys, cluster, &record).await? => Ok(Outcome::Approved),
+            Ok(_) => Ok(Outcome::Pending("the record or the leader lock has changed".to_owned())),
+            Err(delay) if delay.better.is_some() && is_fenced => self.release(cluster, delay.reason).await,
+            Err(delay) => {
+                sleep(CATCH_UP).await;
+                Ok(Outcome::Pending(delay.reason))
+            }
         }
     }
 

@@ -10,8 +10,11 @@ use serde_json::Value;
 pub const LEADER: &str = "leader";
 pub const CONFIG: &str = "config";
 pub const FAILOVER: &str = "failover";
+pub const SYNC: &str = "sync";
 /// The gate needs exactly three servers. Each commit is on two servers (P3), so among three, every pair includes one that has it.
 pub const SERVERS: usize = 3;
+pub const REPLACE_RECORD: &str =
+    "For a new record, run `cairn promotion-gate disable PATRONI_CONFIG`, and then the same command with `enable`";
 const DEFAULT_TTL_SECONDS: u64 = 30;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,11 +45,10 @@ impl Cluster {
     }
 
     pub fn record(&self) -> Result<Option<Record<String>>, String> {
-        self.entry(RECORD_KEY).map(|entry| serde_json::from_str(&entry.value)).transpose().map_err(|error| {
-            format!(
-                "the key {RECORD_KEY} in etcd is invalid ({error}). Replace it with `cairn promotion-gate disable` and `enable`"
-            )
-        })
+        self.entry(RECORD_KEY)
+            .map(|entry| serde_json::from_str(&entry.value))
+            .transpose()
+            .map_err(|error| format!("the key {RECORD_KEY} in etcd is invalid ({error}). {REPLACE_RECORD}"))
     }
 
     pub fn leader(&self) -> Option<&str> {
@@ -76,18 +78,34 @@ impl Cluster {
         servers
     }
 
-    /// Fails if a fourth server may have a commit. A lost primary's key expires with its lock, but `sync` still names it.
-    pub fn check_size(&self) -> Result<(), String> {
-        let sync = self.json("sync");
-        let voters =
+    /// The last primary and its synchronous standbys. A lost primary's key expires with its lock, but this list still has it.
+    pub fn voters(&self) -> Vec<String> {
+        let sync = self.json(SYNC);
+        let names =
             ["leader", "sync_standby"].into_iter().filter_map(|field| sync[field].as_str()).flat_map(|names| names.split(','));
-        let names: BTreeSet<_> =
-            voters.chain(self.members()).map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect();
+        names.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// Whether this member's Patroni reports an empty data directory, or an unfinished copy.
+    pub fn has_no_database(&self, name: &str) -> bool {
+        self.member(name)["role"] == "uninitialized"
+    }
+
+    /// Whether Patroni would promote this member.
+    pub fn may_lead(&self, name: &str) -> bool {
+        let tags = &self.member(name)["tags"];
+        !is_on(&tags["nofailover"]) && tags["failover_priority"] != 0
+    }
+
+    /// Fails if a fourth server may have a commit.
+    pub fn check_size(&self) -> Result<(), String> {
+        let voters = self.voters();
+        let names: BTreeSet<_> = voters.iter().map(String::as_str).chain(self.members()).map(str::to_lowercase).collect();
         if names.len() <= SERVERS {
             return Ok(());
         }
         let names = Vec::from_iter(names).join(", ");
-        Err(format!("the gate needs three servers, and Patroni knows {names}. Remove one, or run `cairn promotion-gate disable`"))
+        Err(format!("the gate needs three servers, and Patroni knows {names}. Remove one"))
     }
 
     pub fn is_paused(&self) -> bool {

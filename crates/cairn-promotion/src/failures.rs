@@ -7,7 +7,7 @@ use cairn_catalog::postgres::gate::{Contest, Record};
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use serde_json::json;
 
-use crate::cluster::{Cluster, FAILOVER, LEADER, is_on};
+use crate::cluster::{Cluster, FAILOVER, LEADER};
 use crate::keys::{Change, Keys};
 use crate::survey::Survey;
 
@@ -70,14 +70,10 @@ pub async fn clear(keys: &Keys, cluster: &Cluster) -> Result<(), String> {
 }
 
 pub fn contest<'a>(cluster: &Cluster, record: &'a Record<String>, survey: &'a Survey) -> Contest<'a, String> {
-    let may_lead = |name: &&str| {
-        let tags = &cluster.member(name)["tags"];
-        !is_on(&tags["nofailover"]) && tags["failover_priority"] != 0
-    };
     Contest {
         record,
         reports: &survey.reports,
-        eligible: cluster.members().into_iter().filter(may_lead).map(str::to_owned).collect(),
+        eligible: cluster.members().into_iter().filter(|name| cluster.may_lead(name)).map(str::to_owned).collect(),
         failed: list(cluster).into_iter().map(|(name, _)| name.to_owned()).collect(),
         proposed: cluster.json(FAILOVER)["member"].as_str().map(str::to_owned),
     }
@@ -92,7 +88,7 @@ pub mod tests {
     /// Member `a` is approved for timeline 1.
     pub fn record() -> Record<String> {
         let approved = Approval { server: "a".to_owned(), timeline: 1, permit: Permit::Only(0) };
-        Record { system: 1, first_timeline: 1, approved, previous: None, excluded: [None, None] }
+        Record { system: 1, first_timeline: 1, approved, previous: None, excluded: [None, None], is_proved: false }
     }
 
     /// After [`record`], this running standby is approved for timeline 2.

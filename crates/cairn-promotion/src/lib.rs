@@ -3,7 +3,8 @@
 //! [`cairn_catalog::postgres::gate`] makes the decisions. This crate collects their inputs and acts on their results:
 //!
 //! - **Processes:** `approve` is Patroni's `pre_promote` hook. `wrapper` guards rewinds and copies. `watch` runs all the time,
-//!   and calls `creation` while there is no record. It also runs `overriding` and `readmission`, for an administrator's choice.
+//!   and also runs `overriding` and `readmission`, for an administrator's choice.
+//! - **The first record** (ADR 122): the hook and the watcher call `creation`, which rules out old `permits` and `holds`.
 //! - **Upkeep:** `watch` also runs `rejoining` after a failed rewind, `settings` against unsafe ones, and `compaction` of etcd.
 //! - **Failed promotions** (ADR 118): `failures` orders the candidates. The hook checks its `disk`, and the watcher ends a hung
 //!   promotion with a `revocation`.
@@ -20,10 +21,12 @@ mod config;
 mod creation;
 mod disk;
 mod failures;
+mod holds;
 mod keys;
 mod member;
 mod new_copy;
 mod overriding;
+mod permits;
 mod readmission;
 mod refusal;
 mod rejoining;
@@ -59,7 +62,7 @@ pub fn run(config: &Path, program: &Path, arguments: &[OsString]) -> Result<(), 
     wrapper::run(config, program, arguments)
 }
 
-/// Deletes the record, and keeps the members from creating another one.
+/// Deletes the record, and keeps the members from creating another one. Gateways then use no primary.
 pub fn disable(config: &Path) -> Result<(), String> {
     switch(config, &[Change::Delete(RECORD_KEY.to_owned()), Change::put(OFF_KEY, "true")])
 }

@@ -78,6 +78,12 @@ impl Member {
         Ok(rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())
     }
 
+    /// The standbys that replay this primary's WAL.
+    pub async fn followers(&self, cluster: &Cluster, name: &str) -> Result<Vec<String>, String> {
+        let followers = in_time(async { connect(cluster, name, self.superuser.clone()).await?.followers().await }).await;
+        followers.map_err(|error| format!("the query of {name} failed: {error}"))
+    }
+
     /// Calls a member's Patroni, and returns the body of a successful response. Patroni may go on after a timeout.
     pub async fn api(
         &self,

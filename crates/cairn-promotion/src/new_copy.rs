@@ -9,6 +9,7 @@ use cairn_catalog::postgres::gate::{Record, WalReport};
 
 use crate::cluster::Cluster;
 use crate::config::PatroniConfig;
+use crate::holds;
 use crate::member::Member;
 
 /// `None` for a relative path, which depends on Patroni's working directory.
@@ -30,7 +31,9 @@ pub fn is_possible(name: &str, cluster: &Cluster, record: &Record<String>) -> bo
 /// Whether the approved server runs as the permitted primary, which has every acknowledged commit (P14).
 pub async fn is_source_ready(member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<bool, String> {
     let report = member.report(cluster, &record.approved.server).await?;
-    Ok(report.is_primary && record.permits(report.system, &report.server, report.timeline))
+    let is_permitted = report.is_primary && record.permits(report.system, &report.server, report.timeline);
+    // An override has accepted the loss that a hold names.
+    Ok(is_permitted && (record.is_overridden() || !holds::is_held(member, cluster, &report.server).await?))
 }
 
 /// Whether this server is a standby that has asked for WAL on the approved timeline.

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use cairn_catalog::postgres::gate::{self, Decision, Observation};
-use cairn_catalog::postgres::gate_view::RECORD_KEY;
+use cairn_catalog::postgres::gate_view::{OFF_KEY, RECORD_KEY};
 use cairn_catalog::postgres::promote::{self, REQUEST_KEY, Request};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::approve::LEASE;
 use crate::cluster::{Cluster, Entry, FAILOVER, LEADER};
+use crate::creation::FIRST_PRIMARY;
 use crate::keys::Change;
 use crate::member::Member;
 use crate::survey::Survey;
@@ -51,9 +52,8 @@ async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<()
         let unchanged = [REQUEST_KEY, RECORD_KEY, LEADER, &others[0], &others[1]];
         let observation = Observation { candidate: &member.name, is_fenced, has_standing_permits: false, reports: &reports };
         if let Decision::Approve(record) = gate::decide_override(&observation, request.others.clone()) {
-            let delete = |key: &str| Change::Delete(key.to_owned());
-            let changes =
-                [Change::put(RECORD_KEY, json!(record).to_string()), delete(REQUEST_KEY), delete(LEADER), delete(FAILOVER)];
+            let mut changes = vec![Change::put(RECORD_KEY, json!(record).to_string())];
+            changes.extend([REQUEST_KEY, LEADER, FAILOVER, OFF_KEY, FIRST_PRIMARY].map(|key| Change::Delete(key.to_owned())));
             if member.keys.transact(&cluster, &unchanged, &changes).await? {
                 tracing::warn!(timeline = record.approved.timeline, "an administrator has overridden the gate for this member");
                 return Ok(());
@@ -80,8 +80,7 @@ async fn refuse(member: &Member, cluster: &Cluster, entry: &Entry, request: &Req
 }
 
 fn check(cluster: &Cluster, request: &Request, reports: &[gate::WalReport<String>]) -> Result<(), String> {
-    let record = cluster.record()?.ok_or("the gate has been turned off. Preview the promotion again")?;
-    request.check(&record, reports, promote::now())?;
+    request.check(cluster.record()?.as_ref(), reports, promote::now())?;
     if cluster.is_paused() {
         return Err("Patroni is paused. Run `patronictl resume` first".to_owned());
     }

@@ -1,4 +1,5 @@
-//! Gives this member a new copy of the database after an override has excluded it, and then ends its exclusion (ADR 108).
+//! Gives this member a new copy of the database after an override has excluded it, and then ends its exclusion (ADR 108). A
+//! member that a first record excludes gets a copy only if it cannot follow the primary (ADR 122).
 //!
 //! The directory that [`new_copy`] renames keeps the writes that the override gave up. It also shows a restarted process that the
 //! data is a new copy.
@@ -8,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use cairn_catalog::postgres::decisions::Lsn;
 use cairn_catalog::postgres::gate::{Incarnation, Permit, Record};
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use serde_json::json;
@@ -15,20 +17,62 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::keys::Change;
 use crate::member::Member;
-use crate::new_copy;
+use crate::{new_copy, rejoining};
 
 /// The etcd key that names the member whose turn it is to copy the primary. The key has the lease of that member's Patroni, so a
 /// lost member delays no other.
 const TURN_KEY: &str = "cairn-readmission";
 
-pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
-    let Some(record) = cluster.record()?.filter(|record| record.excludes(&member.name)) else { return Ok(()) };
-    let data = new_copy::data_directory(&member.config);
-    let data = data.ok_or("this member needs a new copy. Set postgresql.data_dir in Patroni's file to an absolute path")?;
-    let aside = aside(data, &record);
-    if aside.exists() {
-        return readmit(member, cluster, record, data, &aside).await;
+#[derive(Default)]
+pub struct Readmission {
+    /// The position that the server has replayed, and for how many rounds. The watchers make the primary write WAL meanwhile.
+    standstill: Option<(Lsn, u64)>,
+}
+
+impl Readmission {
+    pub async fn round(&mut self, member: &Member, cluster: &Cluster) -> Result<(), String> {
+        let Some(record) = cluster.record()?.filter(|record| record.excludes(&member.name)) else {
+            self.standstill = None;
+            return Ok(());
+        };
+        let data = new_copy::data_directory(&member.config);
+        let data =
+            data.ok_or("this member may need a new copy. Set postgresql.data_dir in Patroni's file to an absolute path")?;
+        let aside = aside(data, &record);
+        if aside.exists() {
+            // Under a first record, only `creation::admit_followers` ends an exclusion.
+            return if record.is_overridden() { readmit(member, cluster, record, data, &aside).await } else { Ok(()) };
+        }
+        if record.is_overridden() || self.cannot_follow(member, cluster, &record, data).await {
+            return start_copy(member, cluster, &record, data, &aside).await;
+        }
+        Ok(())
     }
+
+    /// The wrapper refuses the rewind of an excluded server. Patroni asks for none if the other history has the same timeline.
+    async fn cannot_follow(&mut self, member: &Member, cluster: &Cluster, record: &Record<String>, data: &Path) -> bool {
+        let earlier = self.standstill.take();
+        if !new_copy::is_possible(&member.name, cluster, record) || cluster.has_no_database(&member.name) {
+            return false;
+        }
+        let own = member.report(cluster, &member.name).await.ok();
+        if rejoining::is_marked(data) && !own.as_ref().is_some_and(|own| new_copy::follows(own, record)) {
+            return true;
+        }
+        let Some(own) = own else { return false };
+        let rounds = earlier.filter(|(replayed, _)| *replayed == own.replayed).map_or(0, |(_, rounds)| rounds + 1);
+        self.standstill = Some((own.replayed, rounds));
+        rounds > 2 * cluster.ttl().as_secs()
+    }
+}
+
+async fn start_copy(
+    member: &Member,
+    cluster: &Cluster,
+    record: &Record<String>,
+    data: &Path,
+    aside: &Path,
+) -> Result<(), String> {
     let failed = |error: io::Error| {
         let data = data.display();
         let aside = aside.display();
@@ -36,17 +80,17 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
     };
     if is_empty(data).map_err(failed)? {
         // There is no old data to move. The empty directory only marks that any later data is a new copy.
-        return fs::create_dir(&aside).map_err(failed);
+        return fs::create_dir(aside).map_err(failed);
     }
     new_copy::reject_link(data).map_err(failed)?;
-    if !take_turn(member, cluster, &record).await? {
+    if !take_turn(member, cluster, record).await? {
         return Ok(());
     }
-    if let Err(error) = new_copy::move_aside(data, &aside) {
+    if let Err(error) = new_copy::move_aside(data, aside) {
         member.keys.transact(cluster, &[], &[Change::Delete(TURN_KEY.to_owned())]).await?;
         return Err(failed(error));
     }
-    tracing::warn!(directory = %aside.display(), "moved the old database aside for a new copy; delete it after the review");
+    tracing::warn!(directory = %aside.display(), "moved the old database aside for a new copy; delete it after any review");
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use cairn_catalog::postgres::gate::{Record, Refusal};
 
+use crate::cluster::REPLACE_RECORD;
 use crate::survey::Survey;
 
 /// Returns a clause with the reason, and the servers that the store waits for.
@@ -29,14 +30,14 @@ pub fn explain(refusal: &Refusal<String>, candidate: &str, record: &Record<Strin
         }
         Refusal::Behind(name) => (format!("{name} has more WAL than {candidate}"), vec![name.clone()]),
         Refusal::WrongTimeline(name) if record.excludes(&candidate.to_owned()) => {
-            (format!("{candidate} has had no new copy since an override"), vec![name.clone()])
+            (format!("{candidate} is excluded until it has followed or copied the primary"), vec![name.clone()])
         }
         Refusal::WrongTimeline(name) => {
             (format!("{candidate} is not on the approved timeline {}", approved.timeline), vec![name.clone()])
         }
         Refusal::Unapproved(name) if survey.report(name).is_some_and(|report| report.system != record.system) => {
-            let advice = "If the catalog was replaced on purpose, run `cairn promotion-gate disable` and `enable`";
-            (format!("{name} has another system identifier than the approval record. {advice}"), vec![name.clone()])
+            let reason = format!("{name} has another system identifier than the approval record, as after a restore");
+            (format!("{reason}. {REPLACE_RECORD}"), vec![name.clone()])
         }
         Refusal::Unapproved(name) => {
             let reason = format!("the history of {name} contradicts the approval of timeline {}", approved.timeline);

@@ -22,6 +22,11 @@ fn marker_path(data: &Path) -> PathBuf {
     new_copy::beside(data, "rewinding")
 }
 
+/// Whether Patroni has asked for a rewind, and the server has not rejoined since.
+pub fn is_marked(data: &Path) -> bool {
+    marker_path(data).exists()
+}
+
 /// Creates the marker. The rewind counts as running while the file is open.
 pub fn mark(data: &Path) -> io::Result<File> {
     let path = marker_path(data);
@@ -42,11 +47,11 @@ pub struct Rejoining {
 
 impl Rejoining {
     pub async fn round(&mut self, member: &Member, cluster: &Cluster) -> Result<(), String> {
-        let Some(data) = new_copy::data_directory(&member.config).filter(|data| marker_path(data).exists()) else {
+        let Some(data) = new_copy::data_directory(&member.config).filter(|data| is_marked(data)) else {
             *self = Self::default();
             return Ok(());
         };
-        let Some(record) = cluster.record()? else { return unmark(data) };
+        let Some(record) = cluster.record()? else { return Ok(()) };
         if let Ok(own) = member.report(cluster, &member.name).await
             && (new_copy::follows(&own, &record) || record.permits(own.system, &own.server, own.timeline))
         {

@@ -2,7 +2,7 @@
 //!
 //! They are in the section `postgresql`, both in etcd and in a member's file. The file takes precedence.
 
-use cairn_catalog::postgres::gate_view::{RECORD_KEY, VIEWS_FOLDER};
+use cairn_catalog::postgres::gate_view::{OFF_KEY, VIEWS_FOLDER};
 use serde_json::Value;
 
 use crate::cluster::{CONFIG, Cluster};
@@ -69,17 +69,17 @@ pub fn check_candidate(config: &PatroniConfig, cluster: &Cluster) -> Result<(), 
     Ok(())
 }
 
-/// Deletes the unsafe settings from etcd while the gate is on. A paused Patroni can act on them too.
+/// Deletes the unsafe settings from etcd, unless the gate is disabled. A paused Patroni can act on them too.
 pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
     let mut shared = cluster.json(CONFIG);
     let names = unsafe_names(&shared["postgresql"]);
-    if names.is_empty() || cluster.entry(RECORD_KEY).is_none() {
+    if names.is_empty() || cluster.entry(OFF_KEY).is_some() {
         return Ok(());
     }
     if let Some(section) = shared["postgresql"].as_object_mut() {
         section.retain(|name, _| !names.contains(&name.as_str()));
     }
-    if member.keys.transact(cluster, &[CONFIG, RECORD_KEY], &[Change::put(CONFIG, shared.to_string())]).await? {
+    if member.keys.transact(cluster, &[CONFIG, OFF_KEY], &[Change::put(CONFIG, shared.to_string())]).await? {
         let names = names.join(" and ");
         tracing::warn!("removed {names} from Patroni's settings in etcd, because the promotion gate cannot guard that");
     }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_in_etcd_or_in_any_members_file_keeps_the_gate_off() {
+    fn a_setting_in_etcd_or_in_any_members_file_prevents_a_first_record() {
         let check = |entry| check_cluster(&Cluster::of(&[("members/a", "{}"), ("members/b", "{}"), entry]));
         let methods = (CONFIG, r#"{"postgresql": {"create_replica_methods": ["own"]}}"#);
         assert!(check(methods).unwrap_err().contains("create_replica_methods"));

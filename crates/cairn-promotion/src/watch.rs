@@ -12,14 +12,16 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, LEADER, SERVERS};
-use crate::creation::Creation;
+use crate::creation::{self, Creation};
 use crate::keys::Change;
 use crate::member::Member;
+use crate::permits::Permits;
+use crate::readmission::Readmission;
 use crate::refusal::explain;
 use crate::rejoining::Rejoining;
 use crate::revocation::LockTimer;
 use crate::survey::Survey;
-use crate::{compaction, failures, overriding, readmission, settings};
+use crate::{compaction, failures, overriding, settings};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the watcher rereads its files, and queries the servers of a healthy cluster.
@@ -34,11 +36,13 @@ pub async fn run(path: &Path) -> Result<(), String> {
     let name = Member::load(path)?.name;
     tracing::info!("watching the promotion gate as the member {name}");
     let mut watcher = Watcher::default();
+    let mut readmission = Readmission::default();
     let mut rejoining = Rejoining::default();
     tokio::join!(
         repeat(path, async |member, cluster| watcher.round(member, cluster).await),
         repeat(path, overriding::round),
-        repeat(path, async |member, cluster| readmission::round(member, cluster)
+        repeat(path, async |member, cluster| readmission
+            .round(member, cluster)
             .await
             .and(rejoining.round(member, cluster).await)),
         repeat(path, async |member, cluster| settings::round(member, cluster)
@@ -75,6 +79,7 @@ async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Re
 #[derive(Default)]
 struct Watcher {
     creation: Creation,
+    permits: Permits,
     leaderless_since: Option<Instant>,
     /// Since when no approved primary has run.
     outage_since: Option<Instant>,
@@ -98,13 +103,17 @@ impl Watcher {
         } else {
             self.leaderless_since.get_or_insert_with(Instant::now);
         }
+        self.permits.note_lock(cluster);
         let problem = match cluster.record() {
-            Ok(None) => self.creation.advance(member, cluster).await.err(),
+            Ok(None) => Box::pin(self.create(member, cluster)).await?,
             Ok(Some(record)) => {
                 self.creation = Creation::default();
                 let problem = cluster.check_size().err();
                 if problem.is_none() && !is_settled(cluster, &record) {
                     return self.intervene(member, cluster, &record).await;
+                }
+                if let Err(error) = Box::pin(creation::admit_followers(member, cluster, &mut self.permits, &record)).await {
+                    tracing::warn!("{error}");
                 }
                 problem
             }
@@ -115,7 +124,21 @@ impl Watcher {
         if self.published.as_ref().is_some_and(|(time, last)| *last == problem && time.elapsed() < REFRESH_INTERVAL) {
             return Ok(());
         }
-        self.publish(member, cluster, Survey::take(member, cluster).await, problem, Vec::new()).await.map(drop)
+        let survey = Survey::take(member, cluster).await;
+        let waits_for = if cluster.entry(RECORD_KEY).is_none() { survey.silent.keys().cloned().collect() } else { Vec::new() };
+        self.publish(member, cluster, survey, problem, waits_for).await.map(drop)
+    }
+
+    /// Returns why there is no record yet.
+    async fn create(&mut self, member: &Member, cluster: &Cluster) -> Result<Option<String>, String> {
+        let Err(delay) = self.creation.advance(member, cluster, &mut self.permits).await else { return Ok(None) };
+        if let Some(better) = &delay.better
+            && self.leaderless_since.is_none_or(|since| since.elapsed() >= ELECTION_TIME)
+            && member.keys.propose(cluster, better).await?
+        {
+            tracing::info!("asked Patroni for a failover to {better}");
+        }
+        Ok(Some(delay.reason))
     }
 
     async fn intervene(&mut self, member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<(), String> {
@@ -213,7 +236,7 @@ impl Watcher {
             if cluster.entry(RECORD_KEY).is_some() {
                 tracing::warn!("no promotion is approved, because {problem}");
             } else {
-                tracing::info!("the promotion gate is off, because {problem}");
+                tracing::info!("there is no record of approvals yet, because {problem}");
             }
         }
         self.published = Some((Instant::now(), view.problem));

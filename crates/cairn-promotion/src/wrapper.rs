@@ -1,4 +1,5 @@
 //! Runs `pg_rewind` or `pg_basebackup` only if the record permits the source. Both replace a server's data with the source's.
+//! Without a record, it permits only the copies that a new cluster needs for its first one.
 //!
 //! Patroni deletes or strands a server whose rewind has failed. A refused rewind therefore exits with 0, and a rewind waits for
 //! a source that is only slow (ADR 120).
@@ -14,8 +15,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use crate::address::Address;
+use crate::cluster::Cluster;
 use crate::member::Member;
-use crate::{new_copy, rejoining};
+use crate::survey::Survey;
+use crate::{holds, new_copy, rejoining};
 
 /// How long a rewind waits for etcd. Patroni has stopped this server, and it may be the one that the store waits for.
 const ETCD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -99,13 +102,18 @@ async fn retry(mut check: impl AsyncFnMut() -> Result<(), Objection>) -> Result<
 async fn check(member: &Member, arguments: &[OsString]) -> Result<(), Objection> {
     let refuse = |reason: &str| Err(Objection::Refused(reason.to_owned()));
     let cluster = member.keys.read().await.map_err(Objection::Unreadable)?;
-    let Some(record) = cluster.record().map_err(Objection::Refused)? else { return Ok(()) };
-    if record.excludes(&member.name) && is_rewind(arguments) {
-        return refuse("an override has excluded this member, which keeps its data until it gets a new copy");
-    }
     let Some(source) = source(arguments) else {
         return refuse("the arguments must name one server with --source-server or --dbname");
     };
+    let Some(record) = cluster.record().map_err(Objection::Refused)? else {
+        if is_rewind(arguments) {
+            return refuse("there is no record of approvals, and this member may have writes that the source lacks");
+        }
+        return check_first_copy(&cluster, &Survey::take(member, &cluster).await, &source).map_err(Objection::Refused);
+    };
+    if record.excludes(&member.name) && is_rewind(arguments) {
+        return refuse("the record excludes this member, which keeps its data until it gets a new copy");
+    }
     let name = &record.approved.server;
     let timeline = record.approved.timeline;
     if cluster.servers().get(name).and_then(|url| Address::of(url)).as_ref() != Some(&source) {
@@ -122,7 +130,22 @@ async fn check(member: &Member, arguments: &[OsString]) -> Result<(), Objection>
     if !report.is_primary || !record.permits(report.system, name, report.timeline) {
         return refuse(&format!("{name} is not the primary of the approved timeline {timeline}"));
     }
+    // Only the superuser can look, and its login fails during a rotation. The record's proof must then suffice.
+    if is_rewind(arguments) && holds::is_held(member, &cluster, name).await == Ok(true) {
+        return refuse(&format!("{name} is held, so this member may have the only copy of acknowledged writes"));
+    }
     Ok(())
+}
+
+/// A copy of a replaced primary would give that server the follower that a first record needs.
+fn check_first_copy(cluster: &Cluster, survey: &Survey, source: &Address) -> Result<(), String> {
+    let is_source = |name: &&str| cluster.servers().get(*name).and_then(|url| Address::of(url)).as_ref() == Some(source);
+    let primary = cluster.leader().filter(is_source).and_then(|name| survey.report(name)).filter(|report| report.is_primary);
+    let primary = primary.ok_or_else(|| format!("the source {source} does not respond as a primary with the leader lock"))?;
+    match survey.reports.iter().find(|other| other.system == primary.system && other.newest_timeline > primary.timeline) {
+        Some(other) => Err(format!("{} knows a later timeline than {}", other.server, primary.server)),
+        None => Ok(()),
+    }
 }
 
 /// The last option counts, as in both programs.
@@ -158,6 +181,19 @@ mod tests {
             _ => None,
         });
         assert_eq!(slow.await, (true, 120));
+    }
+
+    #[test]
+    fn without_a_record_only_the_latest_primary_is_copied() {
+        let cluster = Cluster::of(&[("leader", "a"), ("members/a", r#"{"conn_url": "postgres://one:5432/postgres"}"#)]);
+        let check = |survey: &Survey, host| check_first_copy(&cluster, survey, &Address::of(host).unwrap());
+        let mut survey = crate::failures::tests::standbys(&[("a", 5), ("b", 5)]);
+        assert!(check(&survey, "host=one port=5432").is_err());
+        survey.reports[0].is_primary = true;
+        assert_eq!(check(&survey, "host=one port=5432"), Ok(()));
+        assert!(check(&survey, "host=two port=5432").is_err());
+        survey.reports[1].newest_timeline = 2;
+        assert_eq!(check(&survey, "host=one port=5432").unwrap_err(), "b knows a later timeline than a");
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,11 +9,12 @@ use crate::logging::LogFormat;
 
 #[derive(Debug, Subcommand)]
 pub enum PromotionGateCommand {
-    /// Decide whether this member may be promoted; Patroni's pre_promote script runs it
+    /// Decide whether this member may be promoted; this is Patroni's pre_promote hook
     ///
-    /// It exits with 0 only after it has recorded the approval in etcd. It retries for up to Patroni's `ttl`.
+    /// It exits with 0 once it has recorded the approval in etcd, or if no other member has this database. It retries for up
+    /// to Patroni's `ttl`.
     Approve(MemberOptions),
-    /// Turn the gate on, resolve blocked elections and publish the servers' state, until stopped
+    /// Create the record of approvals, resolve blocked elections and publish the servers' state, until stopped
     Watch(MemberOptions),
     /// Run pg_rewind or pg_basebackup, but only if the source is the approved primary
     Run {
@@ -23,9 +24,9 @@ pub enum PromotionGateCommand {
         #[arg(value_name = "PROGRAM", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
-    /// Turn the gate off for all members, for example before a rollback
+    /// Delete the record of approvals before a restore; the store stops until `enable`
     Disable(MemberOptions),
-    /// Let the members turn the gate on again
+    /// Let the members create a new record of approvals
     Enable(MemberOptions),
 }
 
@@ -45,9 +46,9 @@ pub fn run(command: &PromotionGateCommand, log: LogFormat) -> Result<(), String>
             cairn_promotion::run(&member.patroni_config, Path::new(program), arguments)
         }
         PromotionGateCommand::Disable(member) => cairn_promotion::disable(&member.patroni_config)
-            .map(|()| log.announce("The promotion gate is off, and stays off until you enable it.")),
+            .map(|()| log.announce("The record of approvals is deleted. The store serves nothing until you enable the gate.")),
         PromotionGateCommand::Enable(member) => cairn_promotion::enable(&member.patroni_config).map(|()| {
-            log.announce("The gate turns itself on once the cluster is healthy and needs no review. See `cairn status`.");
+            log.announce("The gate creates its record once a standby follows the primary. See `cairn status`.");
         }),
     }
 }
