@@ -74,9 +74,7 @@ check_etcd_support() {
 }
 
 check_programs() {
-    program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.4.0 --version
-    [ ! -d etc/promotion-gate ] || [ -z "$version" ] || "$path" promotion-gate --help >/dev/null 2>&1 ||
-        problem "$path is older than these files, and has no promotion gate. Upgrade it first (docs/operations/upgrade.md)."
+    program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.7.0 --version
     require python3 /usr/bin/python3 "Install the package python3." 3.9 --version
     [ -d etc/seaweedfs ] || return 0
     dependency SeaweedFS weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." version
@@ -216,11 +214,7 @@ install_service() {
     done
     if [ "$unit" = cairn-promotion-gate ]; then
         # Patroni's file comes next. Its tag must not survive a power cut without the files that it promises.
-        sh /etc/cairn/promotion-gate/promotion-gate.sh update
         sync --file-system /etc/cairn "$programs"
-    elif [ "$unit" = cairn-patroni ]; then
-        install -d -m 755 "$systemd/$unit.service.d"
-        put etc/promotion-gate/patroni-drop-in.conf "$systemd/$unit.service.d/promotion-gate.conf" root 644
     fi
     mark "$data.identity"
     install -d -o "$user" -g "$user" -m 700 "$data"
@@ -262,11 +256,20 @@ start_service() {
     elif [ "$unit" = cairn-upkeep ] || [ "$unit" = cairn-backup ]; then
         ! is_outdated "$@" /etc/cairn/host.json "$programs/host" || systemctl restart "$unit"
     elif [ "$unit" = cairn-promotion-gate ]; then
-        ! is_outdated "$@" /etc/cairn/patroni "$programs/promotion-gate" || systemctl restart "$unit"
+        ! is_outdated "$@" /etc/cairn/patroni || systemctl restart "$unit"
     elif is_outdated "$@"; then
         outdated="$outdated $unit"
     fi
     processes="$processes $unit=$(process_of "$unit")"
+}
+
+# Release 0.7.0 installed these files. Until its restart, Patroni runs the hook that it has read from the earlier patroni.yml.
+remove_old_gate() {
+    rm -f /etc/cairn/promotion-gate/promotion-gate.sh /etc/cairn/promotion-gate/patroni-drop-in.conf
+    case "$outdated " in
+    *" cairn-patroni "*) ;;
+    *) rm -rf /etc/cairn/promotion-gate/holds_lock.py "$programs/promotion-gate" ;;
+    esac
 }
 
 # systemd reports success once it has executed a program. Patroni does not start without etcd, so `cairn-host` checks it.
@@ -349,10 +352,13 @@ for file in "$systemd"/cairn-volume-*.service "$systemd/cairn-backup.service"; d
 done
 [ -z "$rejoins" ] || "$tool" rejoin-etcd
 [ -z "$restores" ] || "$tool" prepare-restore
+# This drop-in of release 0.7.0 must go before its script, without which Patroni could not start.
+rm -f "$systemd/cairn-patroni.service.d/promotion-gate.conf"
 systemctl daemon-reload
 each start_service
 # A power cut would otherwise truncate the programs and files that were just installed.
 sync --file-system /etc/cairn "$programs"/*
+remove_old_gate
 check_processes
 [ $problems = 0 ] || exit 1
 [ -n "$restores" ] || "$tool" check-started ${skipped:+--without-gateway}

@@ -22,7 +22,7 @@ class FailingOver:
     def gateway(self, name: str) -> Gateway:
         ports = ",".join(str(server.port) for server in self.servers)
         connection = f"host={','.join(['127.0.0.1'] * 3)} port={ports} user=postgres dbname=postgres"
-        catalog = f'[postgresql]\nconnection = "{connection}"\nwatchdog = true\n'
+        catalog = f'[postgresql]\nconnection = "{connection}"\nfailover = "external"\nwatchdog = true\n'
         return Gateway.configured(self.machine, name, catalog + zone_tables(self.clusters))
 
     def fail_over(self) -> None:

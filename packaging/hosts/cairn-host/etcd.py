@@ -17,6 +17,8 @@ PATRONI_KEYS = "/service/cairn/"
 # The promotion gate's record, and the key that keeps the gate from creating one.
 APPROVAL = PATRONI_KEYS + "cairn-approval"
 APPROVAL_OFF = PATRONI_KEYS + "cairn-approval-off"
+# Names the member that has the only copy of a new database. The gate lets it become the primary without a second server.
+FIRST_PRIMARY = PATRONI_KEYS + "cairn-gate-first-primary"
 DATA = Path("/var/lib/cairn-etcd")
 JOIN_SETTING = Path("/etc/systemd/system/cairn-etcd.service.d/join.conf")
 
@@ -53,11 +55,12 @@ def is_unchanged(read: Entry) -> dict[str, Any]:
     return {"key": encode(read.key), "target": "MOD", "modRevision": read.revision}
 
 
-def replace_cluster(system: str, sync: str | None = None) -> list[dict[str, Any]]:
+def replace_cluster(system: str, *, first_primary: str | None = None, sync: str | None = None) -> list[dict[str, Any]]:
     """Makes Patroni forget all but its configuration. With the key `initialize`, a host without data creates no cluster.
 
-    The promotion gate's record would permit no server of the other cluster. The gate later creates a new one."""
-    changes = [put(PATRONI_KEYS + "initialize", system)]
+    The promotion gate's record would permit no server of the other cluster. The gate creates a new one."""
+    changes = [put(PATRONI_KEYS + "initialize", system), delete(APPROVAL_OFF)]
+    changes.append(put(FIRST_PRIMARY, first_primary) if first_primary else delete(FIRST_PRIMARY))
     changes.append(put(PATRONI_KEYS + "sync", sync) if sync else delete(PATRONI_KEYS + "sync"))
     changes += [delete(PATRONI_KEYS + name) for name in ("status", "history", "failover", "failsafe", "leader")]
     return [*changes, delete(APPROVAL), delete(PATRONI_KEYS + "members/", PATRONI_KEYS + "members0")]

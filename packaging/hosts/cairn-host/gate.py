@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from typing import Any
 
 import etcd
-from machine import ETC, STDERR, Failure, Machine, is_primary, say, suggested
+from machine import ETC, Failure, Machine, is_primary, suggested
 
 
 def record(machine: Machine) -> dict[str, Any] | None:
-    """`None` while the gate is off."""
+    """`None` while the gate has no record, and so permits no primary."""
     text = etcd.get(machine, etcd.APPROVAL)
     try:
         return None if text is None else dict(json.loads(text))
@@ -19,10 +20,9 @@ def record(machine: Machine) -> dict[str, Any] | None:
 
 
 def check_other_primary(machine: Machine) -> None:
-    """Fails unless the gate lets this host copy another host's primary. A gateway of an earlier release ignores the gate."""
-    if (found := record(machine)) is None:
-        return
-    approved = (str(found["system"]), found["approved"]["server"], found["approved"]["timeline"])
+    """Fails unless the gate lets this host copy another host's primary."""
+    found = record(machine)
+    approved = found and (str(found["system"]), found["approved"]["server"], found["approved"]["timeline"])
     for host in machine.other_first_hosts:
         member = machine.member(host)
         if is_primary(member) and (member.get("database_system_identifier"), host.name, member.get("timeline")) == approved:
@@ -36,7 +36,11 @@ def check_none_is_excluded(machine: Machine) -> None:
         raise Failure(f"the promotion gate has yet to copy the database to {' and '.join(excluded)}. Wait for that")
 
 
-def warn_if_disabled(machine: Machine) -> None:
-    if machine.own.database and etcd.get(machine, etcd.APPROVAL_OFF) is not None:
+def check_is_enabled(machine: Machine) -> None:
+    is_disabled = False
+    # A new cluster has no etcd yet.
+    with contextlib.suppress(Failure):
+        is_disabled = machine.own.database is not None and etcd.get(machine, etcd.APPROVAL_OFF) is not None
+    if is_disabled:
         enable = f"sudo cairn promotion-gate enable {ETC / 'patroni'}"
-        say(f"warning: the promotion gate is disabled. Once every host has this release, run: {enable}", STDERR)
+        raise Failure(f"the promotion gate is disabled, so the gateways of this release would serve nothing. Run: {enable}")

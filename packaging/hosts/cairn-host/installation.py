@@ -64,6 +64,8 @@ def check_before(machine: Machine, found: dict[str, str], default: Path, restore
     rotation.check_order(machine)
     if restores:
         etcd.check_can_reset(machine)
+    else:
+        gate.check_is_enabled(machine)
 
 
 def prepare_restore(machine: Machine) -> None:
@@ -100,7 +102,6 @@ def check_started(machine: Machine, has_gateway: bool) -> None:
         return
     tools = Tools()
     wait(lambda: check_database(machine, tools), START_SECONDS)
-    gate.warn_if_disabled(machine)
     if has_gateway and any(machine.member(host).get("replication") for host in machine.first_hosts):
         try:
             wait(lambda: admin("catalog", "status"), START_SECONDS)

@@ -155,7 +155,8 @@ def switch(machine: Machine, recovered: Recovered, identifier: str) -> None:
     file = recovered.data / RESTORE_FILE
     run(["tee", file], user="postgres", text=identifier)
     run(["sync", file, recovered.data], user="postgres")
-    changes = [*etcd.replace_cluster(recovered.system), etcd.put(RESTORE_KEY, identifier), etcd.delete(upgrade_state.KEY)]
+    changes = etcd.replace_cluster(recovered.system, first_primary=machine.own.name)
+    changes += [etcd.put(RESTORE_KEY, identifier), etcd.delete(upgrade_state.KEY)]
     changes.append(etcd.put(versions.MAJOR_KEYS + recovered.system, str(recovered.major)))
     etcd.transaction(machine, [], changes)
     machine.set_data_aside("replaced")
@@ -252,7 +253,7 @@ def test(machine: Machine, target: Target, parent: Path | None) -> None:
                 if gateway.poll() is not None:
                     log.seek(0)
                     raise Failure(f"a gateway cannot use the restored catalog:\n{log.read()[-2000:]}")
-                if subprocess.call([*admin, "audit"]) != 0:
+                if subprocess.call([*admin, "data-audit", "start"]) != 0:
                     raise Failure("the audit of the restored catalog has failed; see above")
             finally:
                 gateway.terminate()

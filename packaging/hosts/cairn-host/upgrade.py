@@ -194,7 +194,7 @@ def switch(machine: Machine, previous: Upgrade | None, upgrade: Upgrade) -> Upgr
     majors = {upgrade.old_system: upgrade.old_major, upgrade.new_system: upgrade.new_major}
     changes = [etcd.put(versions.MAJOR_KEYS + system, str(major)) for system, major in majors.items()]
     # Patroni sees the changes one by one, and must know the new identifier before it resumes.
-    changes += [*etcd.replace_cluster(upgrade.new_system), with_pause(paused, False)]
+    changes += [*etcd.replace_cluster(upgrade.new_system, first_primary=upgrade.host), with_pause(paused, False)]
     return advance(machine, upgrade, switched, [etcd.is_unchanged(paused)], changes)
 
 
@@ -252,7 +252,8 @@ def go_back(machine: Machine, upgrade: Upgrade) -> None:
         config = configuration(machine)
         advance(machine, upgrade, upgrade.at(Stage.CANCELLED), [etcd.is_unchanged(config)], [with_pause(config, False)])
     elif upgrade.stage == Stage.SWITCHED:
-        advance(machine, upgrade, upgrade.at(Stage.CANCELLED), [], etcd.replace_cluster(upgrade.old_system, upgrade.old_sync))
+        changes = etcd.replace_cluster(upgrade.old_system, sync=upgrade.old_sync)
+        advance(machine, upgrade, upgrade.at(Stage.CANCELLED), [], changes)
         systemctl("stop", PATRONI)
     systemctl("start", "--no-block", PATRONI)
 
@@ -263,7 +264,9 @@ def go_back(machine: Machine, upgrade: Upgrade) -> None:
             if upgrade.old_timeline:
                 has_no_leader = etcd.holds(etcd.PATRONI_KEYS + "leader", None)
                 deletions = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("status", "history")]
-                etcd.transaction(machine, [has_no_leader], [*deletions, etcd.delete(etcd.APPROVAL)])
+                if str((gate.record(machine) or {}).get("system")) == upgrade.new_system:
+                    deletions.append(etcd.delete(etcd.APPROVAL))
+                etcd.transaction(machine, [has_no_leader], deletions)
             raise Failure(f"PostgreSQL {upgrade.old_major} has no primary with a standby. See: journalctl -u {PATRONI}")
 
     wait(check, PATRONI_SECONDS)

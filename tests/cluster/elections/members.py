@@ -9,7 +9,6 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 import textwrap
 from collections.abc import Callable, Sequence
 from http.client import HTTPException
@@ -23,7 +22,6 @@ from harness import BINARY, ZONES, Sandbox, eventually
 from wal_proxy import WalProxy
 
 ROOT = Path(__file__).parents[3]
-SCRIPT = ROOT / "packaging/hosts/holds_lock.py"
 PATRONI = Path(os.environ["CAIRN_TEST_PATRONI"])
 PROGRAMS = Path(os.environ["CAIRN_TEST_POSTGRES_PROGRAMS"])
 # The password of every role, and of Patroni's REST API.
@@ -34,6 +32,7 @@ PARAMETERS = {"shared_buffers": "32MB", "dynamic_shared_memory_type": "mmap", "u
 # A stalled WAL stream stays connected until the test ends the stall, however slow the machine is.
 PARAMETERS |= {"wal_sender_timeout": "20min", "wal_receiver_timeout": "20min"}
 BOOTSTRAP_ATTEMPTS = 3
+WRAPPED = ["pg_rewind", "pg_basebackup"]
 
 
 @functools.cache
@@ -64,11 +63,11 @@ class Member:
         self.data, self.config_file = self.home / "data", self.home / "patroni.yml"
         self.port, self.api = self.machine.free_port(), self.machine.free_address()
         self.proxy = WalProxy(self.machine, self.port)
-        self.has_gate = False
         self.patroni: subprocess.Popen[bytes] | None = None
         self.watcher: subprocess.Popen[bytes] | None = None
         self.config = self.configuration(cluster.settings)
         self.home.mkdir()
+        self.write_wrappers()
         self.machine.addCleanup(self.remove)
 
     def configuration(self, settings: dict[str, Any]) -> dict[str, Any]:
@@ -97,36 +96,29 @@ class Member:
                 "pgpass": str(self.home / "pgpass"),
                 "bin_dir": str(PROGRAMS),
                 "pre_promote": shlex.join(self.hook()),
+                "bin_name": {program: str(self.home / program) for program in WRAPPED},
                 "basebackup": [{"checkpoint": "fast"}, "no-sync"],
                 "authentication": {purpose: {"username": role, "password": SECRET} for purpose, role in roles.items()},
                 "pg_hba": [f"host {database} all 127.0.0.1/32 scram-sha-256" for database in ["all", "replication"]],
                 "parameters": dict(PARAMETERS),
             },
-            "tags": {},
+            "tags": {"cairn_gate": True},
             "watchdog": {"mode": "off"},
         }
 
     def hook(self) -> list[str]:
         """The command line of `pre_promote`."""
-        gate = ["--gate", str(BINARY), str(self.config_file)] if self.has_gate else []
-        return [sys.executable, "-IS", str(SCRIPT), *gate, self.etcd.url, f"{PREFIX}leader", self.name, *self.etcd.tls_files]
+        return [str(BINARY), "promotion-gate", "approve", str(self.config_file)]
 
-    def install_gate(self) -> None:
-        """Sets the hook, the wrappers and the tag. They take effect with `start` or `reload`, which also start the watcher."""
-        self.has_gate = True
-        wrappers = {program: self.home / program for program in ["pg_rewind", "pg_basebackup"]}
-        for program, wrapper in wrappers.items():
+    def write_wrappers(self) -> None:
+        for program in WRAPPED:
             command = shlex.join(map(str, [BINARY, "promotion-gate", "run", self.config_file, PROGRAMS / program]))
-            wrapper.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-            wrapper.chmod(0o755)
-        self.config["postgresql"]["bin_name"] = {program: str(wrapper) for program, wrapper in wrappers.items()}
-        self.config["postgresql"]["pre_promote"] = shlex.join(self.hook())
-        self.config["tags"]["cairn_gate"] = True
+            (self.home / program).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+            (self.home / program).chmod(0o755)
 
     def spawn(self, log: str, *command: str | Path) -> subprocess.Popen[bytes]:
         """Starts a process that `lose` and `freeze` count as this member's."""
-        variables = {"ETCDCTL_USER": f"{USER}:{PASSWORD}" if self.etcd.has_password else None}
-        return self.machine.spawn(f"{log}-{self.name}", [*UNPRIVILEGED, "env", f"--chdir={self.home}", *command], variables)
+        return self.machine.spawn(f"{log}-{self.name}", [*UNPRIVILEGED, "env", f"--chdir={self.home}", *command])
 
     def write_config(self) -> None:
         draft = self.config_file.with_suffix(".new")
@@ -176,7 +168,7 @@ class Member:
         self.start_watcher()
 
     def start_watcher(self) -> None:
-        if self.has_gate and (not self.watcher or self.watcher.poll() is not None):
+        if not self.watcher or self.watcher.poll() is not None:
             self.watcher = self.spawn("watch", BINARY, "promotion-gate", "watch", self.config_file)
 
     def processes(self, directory: Path | None = None) -> list[int]:
@@ -283,7 +275,7 @@ class Member:
 
 
 class PatroniCluster:
-    """The first member is the primary, and both standbys are in its quorum. With `gate`, the approval record exists.
+    """The first member is the primary, and both standbys are in its quorum. The approval record excludes no member.
 
     `tls` applies to etcd and Patroni's REST API, and `password` to etcd. `settings` override those of the hosts.
     With `start=False`, the caller can change each member's `config`, and then calls `start`.
@@ -293,20 +285,15 @@ class PatroniCluster:
         self,
         machine: Sandbox,
         *,
-        gate: bool = False,
         tls: bool = False,
         password: bool = False,
-        names: Sequence[str] = ZONES,
         other_etcd_members: Sequence[str] = (),
         start: bool = True,
         **settings: Any,
     ) -> None:
         self.machine, self.settings = machine, hosts_settings() | settings
         self.etcd = Etcd(machine, tls=tls, password=password, others=other_etcd_members)
-        self.members = [Member(self, name) for name in names]
-        if gate:
-            for member in self.members:
-                member.install_gate()
+        self.members = [Member(self, name) for name in ZONES]
         if start:
             self.start()
 
@@ -316,8 +303,25 @@ class PatroniCluster:
         for member in others:
             member.start()
         self.wait_until_healthy()
-        if all(member.has_gate for member in self.members):
-            self.hurry("the gate is on", self.record)
+        self.wait_for_exclusions()
+
+    def wait_for_exclusions(self, *names: str) -> None:
+        """Waits for a record that excludes exactly these members."""
+
+        def matches() -> bool:
+            record = self.record()
+            return bool(record) and set(filter(None, record["excluded"])) == set(names)
+
+        self.hurry(f"a record excludes exactly {names}", matches)
+
+    def wait_for_problem(self, member: Member, text: str) -> None:
+        """Waits until this member's watcher has published the text."""
+        key = f"cairn-gate/{member.name}"
+        self.hurry(f"{member.name} reports '{text}'", lambda: text in (self.etcd.json(key).get("problem") or ""))
+
+    def approved(self) -> tuple[str, int]:
+        approved = self.record()["approved"]
+        return approved["server"], approved["timeline"]
 
     def hurry(self, what: str, condition: Callable[[], Any]) -> Any:
         """Like `eventually`, but Patroni does not sleep for `loop_wait` between its cycles. No member may be frozen."""
@@ -335,7 +339,7 @@ class PatroniCluster:
             raise AssertionError(f"{error}. The logs end with {logs}") from None
 
     def record(self) -> dict[str, Any]:
-        """The gate's approval record, which is empty while the gate is off."""
+        """The gate's approval record, which is empty if it is missing."""
         return self.etcd.json("cairn-approval")
 
     def quorum(self) -> set[str]:

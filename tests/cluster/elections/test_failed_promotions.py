@@ -22,7 +22,7 @@ class FailedPromotions(Machine):
 
     def start(self, script: str = "{hook}") -> list[Member]:
         """`script` is each member's `pre_promote`. It runs in the member's home directory."""
-        self.cluster = PatroniCluster(self, gate=True, start=False)
+        self.cluster = PatroniCluster(self, start=False)
         for member in self.cluster.members:
             command = script.format(hook=shlex.join(member.hook()))
             member.config["postgresql"]["pre_promote"] = shlex.join(["sh", "-c", command])

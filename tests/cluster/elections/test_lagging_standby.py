@@ -3,36 +3,33 @@
 import time
 
 from harness import Machine, eventually
-from members import Member, PatroniCluster
+from members import Member
 from store import Store
 
 KEYS = {f"key-{number}" for number in range(10)}
 REFUSED = "Promotion cancelled because the pre-promote script failed"
 
 
-class Scenarios:
-    """geneva is the primary, gland lags, and lucerne acknowledges `KEYS`."""
+class LaggingStandby(Machine):
+    """geneva is the primary, gland lags, and lucerne acknowledges the objects `KEYS`."""
 
-    cluster: PatroniCluster
-
-    def write(self, *keys: str) -> None:
-        """Returns once the keys are acknowledged."""
-        raise NotImplementedError
-
-    def keys(self) -> set[str]:
-        raise NotImplementedError
+    def setUp(self) -> None:
+        super().setUp()
+        self.store = Store(self, early_failover=False)
+        self.cluster = self.store.cluster
 
     def write_without_gland(self) -> list[Member]:
         geneva, gland, _ = self.cluster.members
         geneva.proxy.stall(gland.name)
-        self.write(*KEYS)
+        self.store.put(*KEYS)
         return self.cluster.members
 
     def assert_kept_by(self, winner: Member, *standbys: Member) -> None:
         primary = self.cluster.wait_until_healthy(winner, *standbys)
-        self.write("later")
-        assert self.keys() >= KEYS | {"later"}, f"{primary.name} lacks acknowledged writes"
+        self.store.put("later")
+        assert self.store.keys() >= KEYS | {"later"}, f"{primary.name} lacks acknowledged writes"
         assert primary is winner
+        assert self.cluster.approved() == (winner.name, winner.status()["timeline"])
 
     def delay_replay(self, member: Member, delay: str) -> None:
         member.config["postgresql"]["recovery_conf"] = {"recovery_min_apply_delay": delay}
@@ -78,38 +75,3 @@ class Scenarios:
         assert not gland.is_primary()
         self.delay_replay(lucerne, "0")
         self.assert_kept_by(lucerne, gland)
-
-
-class WithoutGate(Scenarios, Machine):
-    """`holds_lock.py` decides alone. A write is a synchronous commit."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.cluster = PatroniCluster(self)
-        self.cluster.members[0].sql("CREATE TABLE keys (key text)")
-
-    def write(self, *keys: str) -> None:
-        self.cluster.wait_for_primary().sql(f"INSERT INTO keys SELECT unnest('{{{','.join(keys)}}}'::text[])")
-
-    def keys(self) -> set[str]:
-        return set(self.cluster.wait_for_primary().sql("SELECT key FROM keys").split())
-
-
-class WithGate(Scenarios, Machine):
-    """A write is an object."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.store = Store(self, gate=True, early_failover=False)
-        self.cluster = self.store.cluster
-
-    def write(self, *keys: str) -> None:
-        self.store.put(*keys)
-
-    def keys(self) -> set[str]:
-        return self.store.keys()
-
-    def assert_kept_by(self, winner: Member, *standbys: Member) -> None:
-        super().assert_kept_by(winner, *standbys)
-        approved = self.cluster.record()["approved"]
-        assert (approved["server"], approved["timeline"]) == (winner.name, winner.status()["timeline"])

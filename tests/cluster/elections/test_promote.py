@@ -1,10 +1,10 @@
-"""`cairn admin catalog promote`, with the gate and for a hold."""
+"""`cairn admin catalog promote`, with and without a record of approvals."""
 
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from harness import Gateway, Machine, eventually
-from members import Member, hosts_settings
+from members import Member
 from store import Store
 
 
@@ -53,7 +53,7 @@ class Promote(Machine):
         self.assertIn("catalog reviewed", status)
 
     def test_an_override_promotes_the_last_server_and_the_others_get_new_copies(self) -> None:
-        store = Store(self, gate=True, early_failover=False)
+        store = Store(self, early_failover=False)
         cluster = store.cluster
         geneva, gland, lucerne = cluster.members
         self.preview(store.gateways[0], "gland", primary="geneva")
@@ -98,33 +98,31 @@ class Promote(Machine):
             self.assertTrue((old / "global/pg_control").exists())
             self.assertFalse((old / "backup_label").exists(), "pg_rewind has changed the old database")
 
-    def test_either_side_of_a_hold_can_be_kept(self) -> None:
-        store = Store(self, early_failover=False, postgresql=hosts_settings()["postgresql"] | {"use_pg_rewind": False})
+    def test_a_hold_of_the_previous_release_prevents_a_record_until_the_holder_is_promoted(self) -> None:
+        store = Store(self, early_failover=False)
         cluster = store.cluster
         geneva, gland, lucerne = cluster.members
-        geneva.proxy.cut("gland")
         store.put("held")
-        # Only a pause lets an administrator promote a standby that is behind.
-        geneva.request("/config", {"pause": True}, "PATCH")
-        cluster.hurry("Patroni is paused", lambda: all(member.status().get("pause") for member in cluster.members))
-        self.lose(geneva)
-        gland.request("/failover", {"candidate": "gland"}, seconds=1)
-        cluster.hurry("gland is promoted", gland.is_primary)
-        gland.request("/config", {"pause": None}, "PATCH")
+        written = geneva.sql("SELECT pg_current_wal_flush_lsn()")
+        eventually("lucerne has the object", lambda: lucerne.sql(f"SELECT pg_last_wal_replay_lsn() >= '{written}'") == "t")
+        store.gateways[0].kill()
+        geneva.proxy.cut("lucerne")
+        geneva.sql(f"INSERT INTO cairn.holds (server, until_ms) VALUES ('127.0.0.1:{lucerne.proxy.port}', 1)", "cairn")
+        source = f"--source-server=host=127.0.0.1 port={geneva.proxy.port}"
+        eventually("the hold prevents a rewind", lambda: "geneva is held" in lucerne.gate("run", "true", source).stderr)
+        cluster.etcd.delete("cairn-approval")
+        cluster.wait_for_problem(gland, "has held the primary")
 
         gateway = self.late_gateway(store)
-        text = self.preview(gateway, "lucerne", held="gland", holders=["lucerne"])
-        self.assertIn("gland must be stopped first", text)
-        self.assert_refused(gateway, "lucerne --apply", "gland must be stopped first")
-        self.assertIn("gland stays the primary", gateway.run("catalog promote gland --apply").stdout)
-        self.assertEqual(gland.sql("SELECT cairn.is_held()", "cairn"), "f")
-
-        # The primary has had no standby, so the administrator can still choose the holder instead.
-        self.lose(gland)
+        self.preview(gateway, "lucerne", held="geneva")
+        self.assert_refused(gateway, "lucerne --apply", "must be stopped first")
+        self.assertFalse(cluster.record())
+        self.lose(geneva, gland)
         self.promote(gateway, "lucerne")
-        gland.data.rename(gland.home / "data.old")
         gland.start()
+        cluster.wait_for_exclusions("geneva")
         self.assertIs(cluster.wait_until_healthy(gland, lucerne), lucerne)
+        self.assert_review_is_pending(gateway)
+        store.s3 = gateway.s3
         store.put("after")
         self.assertEqual(store.keys(), {"held", "after"})
-        self.assert_review_is_pending(gateway)

@@ -6,9 +6,7 @@ import signal
 from typing import Any
 
 from harness import Machine, eventually
-from members import PROGRAMS, ROOT, SECRET, Member, PatroniCluster
-
-SCHEMA = ROOT / "crates/cairn-catalog/src/postgres/schema"
+from members import PROGRAMS, SECRET, Member, PatroniCluster
 
 
 class PromotionGate(Machine):
@@ -17,16 +15,9 @@ class PromotionGate(Machine):
     def view(self, member: Member) -> dict[str, Any]:
         return self.cluster.etcd.json(f"cairn-gate/{member.name}")
 
-    def wait_for_problem(self, member: Member, text: str) -> None:
-        self.cluster.hurry(f"{member.name} reports '{text}'", lambda: text in (self.view(member).get("problem") or ""))
-
-    def approved(self) -> tuple[str, int]:
-        approved = self.cluster.record()["approved"]
-        return approved["server"], approved["timeline"]
-
     def fail_over_with(self, command: str) -> tuple[Member, Member]:
         """Loses the primary. The first hook that succeeds then runs a shell command. Returns its member and the other one."""
-        self.cluster = PatroniCluster(self, gate=True, start=False)
+        self.cluster = PatroniCluster(self, start=False)
         once = self.directory.resolve() / "approved-once"
         for member in self.cluster.members:
             script = f"{shlex.join(member.hook())} && if mkdir {shlex.quote(str(once))}; then touch stopped; {command}; fi"
@@ -40,38 +31,8 @@ class PromotionGate(Machine):
         (second,) = set(standbys) - {first}
         return first, second
 
-    def test_the_record_is_created_only_for_an_undisputed_primary(self) -> None:
-        cluster = self.cluster = PatroniCluster(self, start=False)
-        geneva, gland, lucerne = cluster.members
-        geneva.install_gate()
-        gland.install_gate()
-        cluster.start()
-        self.wait_for_problem(geneva, "lucerne lacks the Patroni tag")
-
-        geneva.sql("CREATE DATABASE catalog STRATEGY file_copy")
-        geneva.sql("CREATE SCHEMA store; ALTER DATABASE catalog SET search_path = store", "catalog")
-        for file in sorted(SCHEMA.glob("*.sql")):
-            geneva.sql(file.read_text(), "catalog")
-        geneva.sql("INSERT INTO holds (server, until_ms) VALUES ('gland', 1)", "catalog")
-        geneva.sql("UPDATE timelines SET attested = false", "catalog")
-        lucerne.install_gate()
-        lucerne.reload()
-        self.wait_for_problem(geneva, "the primary is held")
-        geneva.sql("DELETE FROM holds", "catalog")
-        self.wait_for_problem(geneva, "awaits a review")
-        assert not cluster.record()
-        geneva.sql("UPDATE timelines SET attested = true", "catalog")
-        cluster.hurry("the gate is on", cluster.record)
-        assert self.approved() == ("geneva", 1)
-
-        assert gland.gate("disable").returncode == 0
-        self.wait_for_problem(geneva, "an administrator has disabled the gate")
-        assert not cluster.record()
-        assert gland.gate("enable").returncode == 0
-        cluster.hurry("the gate is on again", cluster.record)
-
     def test_a_hung_primary_is_replaced_and_rewound_with_tls_and_passwords_everywhere(self) -> None:
-        cluster = self.cluster = PatroniCluster(self, gate=True, tls=True, password=True, start=False)
+        cluster = self.cluster = PatroniCluster(self, tls=True, password=True, start=False)
         ca, certificate, key = cluster.etcd.tls_files
         for member, mode in zip(cluster.members, ["verify-full", "verify-ca", "require"], strict=True):
             server = member.config["postgresql"]
@@ -94,7 +55,7 @@ class PromotionGate(Machine):
         geneva.freeze()
         geneva.expire()
         primary = cluster.wait_for_primary()
-        assert self.approved() == (primary.name, 2)
+        assert self.cluster.approved() == (primary.name, 2)
         geneva.restart()
         assert cluster.wait_until_healthy() is primary
         assert "pg_rewind exit code=0" in geneva.log()
@@ -110,12 +71,12 @@ class PromotionGate(Machine):
             return view.get("waits_for") == [first.name] and len(view["reports"]) == 2 and first.name in view["silent"]
 
         self.cluster.hurry(f"the store waits for {first.name}", waits_with_two_reports)
-        assert self.approved() == (first.name, 2)
+        assert self.cluster.approved() == (first.name, 2)
         assert not second.is_primary()
 
         first.start()
         primary = self.cluster.wait_until_healthy()
-        assert self.approved() == (primary.name, 2)
+        assert self.cluster.approved() == (primary.name, 2)
         assert primary.sql("SELECT count(*) FROM committed") == "0"
 
     def test_an_unused_approval_is_withdrawn_after_a_restart(self) -> None:
@@ -126,12 +87,12 @@ class PromotionGate(Machine):
         first.reload()
         (first.home / "stopped").unlink()
         self.cluster.hurry(f"{second.name} is the primary", lambda: self.cluster.primary() is second)
-        assert self.approved() == (second.name, 2)
+        assert self.cluster.approved() == (second.name, 2)
         assert first.sql("SELECT pg_postmaster_start_time()") != started
         assert second.sql("SELECT count(*) FROM committed") == "0"
 
     def test_only_the_approved_primary_is_a_source_of_rewinds_and_copies(self) -> None:
-        cluster = self.cluster = PatroniCluster(self, gate=True)
+        cluster = self.cluster = PatroniCluster(self)
         geneva, gland, lucerne = cluster.members
 
         def rewind(source: Member, option: str = "--source-server") -> str:
@@ -155,9 +116,11 @@ class PromotionGate(Machine):
         record = cluster.record()
         cluster.etcd.put("cairn-approval", json.dumps(record | {"system": record["system"] + 1}))
         eventually("the record permits nothing", lambda: "another system identifier" in rewind(geneva))
-        self.wait_for_problem(gland, "another system identifier")
+        cluster.wait_for_problem(gland, "another system identifier")
         assert lucerne.gate("disable").returncode == 0
-        eventually("every source is permitted", lambda: rewind(gland).startswith("-D data"))
+        eventually("no rewind is permitted", lambda: "there is no record" in rewind(geneva))
+        eventually("the primary can be copied", lambda: rewind(geneva, "--dbname").startswith("-D data"))
+        assert "as a primary with the leader lock" in rewind(gland, "--dbname")
 
         cluster.etcd.process.send_signal(signal.SIGSTOP)
         self.addCleanup(cluster.etcd.process.send_signal, signal.SIGCONT)

@@ -67,7 +67,7 @@ class Redundancy(Machine):
         eventually("the doctor agrees", doctor_agrees)
 
     def test_each_loss_of_redundancy_is_seen(self) -> None:
-        store = Store(self, early_failover=False, gate=True, other_etcd_members=ZONES[1:])
+        store = Store(self, early_failover=False, other_etcd_members=ZONES[1:])
         store.gateways[0].stop()
         self.metrics, self.console = self.free_address(), self.free_address()
         self.gateway = store.gateway("observer", CAIRN_METRICS_LISTEN=self.metrics, CAIRN_CONSOLE_LISTEN=self.console)

@@ -13,7 +13,7 @@ REMOVAL = "remove_data_directory_on_rewind_failure"
 class Rejoining(Machine):
     def setUp(self) -> None:
         super().setUp()
-        self.cluster = PatroniCluster(self, gate=True)
+        self.cluster = PatroniCluster(self)
         self.geneva = self.cluster.members[0]
         self.geneva.sql("CREATE TABLE committed AS SELECT 1")
 

@@ -20,7 +20,7 @@ ATTESTATION_SECONDS = 6
 class Reviews(Machine):
     def setUp(self) -> None:
         super().setUp()
-        self.store = Store(self, gate=True, early_failover=False)
+        self.store = Store(self, early_failover=False)
         self.cluster, self.gateway = self.store.cluster, self.store.gateways[0]
 
     def catalog(self) -> dict[str, Any]:

@@ -105,14 +105,15 @@ def test_the_gateways_stay_out_if_another_host_has_cancelled(machine: Machine) -
     query.assert_not_called()
 
 
-def test_a_cancellation_removes_what_the_new_primary_has_published_late(machine: Machine) -> None:
+@pytest.mark.parametrize(("system", "more"), [(UPGRADE.new_system, ["cairn-approval"]), (UPGRADE.old_system, [])])
+def test_a_cancellation_removes_what_the_new_primary_has_published_late(machine: Machine, system: str, more: list[str]) -> None:
     """Patroni elects no server that is behind the published position or timeline, or that the record does not permit."""
     cancelled = dataclasses.replace(UPGRADE.at(Stage.CANCELLED), old_timeline=1)
     without_primary = mock.patch.multiple(upgrade, systemctl=mock.DEFAULT, is_primary=lambda _: False, PATRONI_SECONDS=0)
     with without_primary, mock.patch.object(Machine, "member"), mock.patch("etcd.transaction") as transaction:
-        with pytest.raises(Failure, match="has no primary"):
+        with mock.patch("gate.record", return_value={"system": int(system)}), pytest.raises(Failure, match="has no primary"):
             upgrade.go_back(machine, cancelled)
-    deletions = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("status", "history", "cairn-approval")]
+    deletions = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("status", "history", *more)]
     transaction.assert_called_with(machine, [etcd.holds(etcd.PATRONI_KEYS + "leader", None)], deletions)
 
 

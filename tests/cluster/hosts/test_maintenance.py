@@ -6,7 +6,7 @@ import load
 import pytest
 from harness import eventually
 from machines import WAIT_SECONDS, Host
-from three_hosts import ADMIN, GLAND, PATRONICTL, block, catalog, copy, each, healthy, others, primary, protected, use_binary
+from three_hosts import ADMIN, GLAND, PATRONICTL, block, copy, each, healthy, others, primary, protected, use_binary
 
 pytestmark = pytest.mark.usefixtures("store")
 
@@ -39,22 +39,18 @@ def test_upgrades() -> None:
 
 
 def test_promotion_gate() -> None:
-    """A switchover needs no installed binary with the gate. A member that loses the hook disables the gate."""
+    """A switchover is approved. A disabled gate stops the store, and keeps install.sh from changing a host."""
     old = primary()
     assert old.run("systemd-analyze verify /etc/systemd/system/cairn*.service") == ""
     new = others(old)[0]
-    new.run("sudo ln -sfn /bin/false /usr/local/lib/cairn/cairn")
     with load.running("an approved switchover"):
         old.run(f"{PATRONICTL} switchover --force --candidate {new.name}")
         assert protected() == new
-    new.run("sudo ln -sfn /usr/bin/cairn /usr/local/lib/cairn/cairn")
-    for verb in ("restart", "reload"):
-        old.run(f"sudo sed -i '/^tags:/d; /cairn_gate/d' /etc/cairn/patroni/patroni.yml; sudo systemctl {verb} cairn-patroni")
-        eventually("the store is unprotected", lambda: catalog(new)["gate"]["state"] == "unprotected", WAIT_SECONDS)
-        eventually("the gate has stopped", lambda: old.run("systemctl is-active cairn-promotion-gate", fails=True), WAIT_SECONDS)
-        assert "the promotion gate is disabled" in old.run(block("install"))
-        old.run(f"sudo systemctl reload cairn-patroni; {block('enable-gate')}")
-        assert protected() == new
+    old.run("sudo cairn promotion-gate disable /etc/cairn/patroni")
+    eventually("the store is degraded", lambda: "promotion-gate enable" in new.run(block("check"), fails=True), WAIT_SECONDS)
+    assert "the promotion gate is disabled" in old.run(block("install"), fails=True)
+    old.run("sudo cairn promotion-gate enable /etc/cairn/patroni")
+    assert protected() == new
 
 
 def test_can_stop() -> None:

@@ -4,10 +4,10 @@ use std::process::Command;
 
 use super::fresh_directory;
 use crate::lab::scenarios::{self, Scenario};
-use crate::provision::{AWS_CLI_1, BOTO3, CURL, DEBIAN_HOSTS, ETCD, HAPROXY, NAMESPACES, SEAWEEDFS, Tool};
+use crate::pages;
+use crate::provision::{AWS_CLI_1, BOTO3, CURL, DEBIAN_HOSTS, HAPROXY, NAMESPACES, SEAWEEDFS, Tool};
 use crate::pytest::Selection;
 use crate::steps::Context;
-use crate::{pages, ports};
 
 /// The tools of [`run`].
 pub const TOOLS: &[&Tool] = &[&NAMESPACES, &DEBIAN_HOSTS, &SEAWEEDFS, &HAPROXY, &CURL, &AWS_CLI_1, &BOTO3];
@@ -52,8 +52,7 @@ fn on_new_hosts(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Resul
 pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
     let root = context.workspace.root();
     let mut command = Command::new(BOTO3.program(&context.workspace.tools()));
-    command.current_dir(root.join("tests/cluster/hosts")).env("CAIRN_TEST_ETCD", ETCD.program(&context.workspace.tools()));
-    command.env("CAIRN_TEST_PORTS", format!("{} {}", ports::port(), ports::port()));
+    command.current_dir(root.join("tests/cluster/hosts"));
     command.env("PYTHONPATH", root.join("packaging/hosts/cairn-host"));
     Selection::of(&[
         "cluster/hosts/test_cairn_host.py",
@@ -61,7 +60,6 @@ pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
         "cluster/hosts/test_cairn_host_gate.py",
         "cluster/hosts/test_cairn_host_restore.py",
         "cluster/hosts/test_cairn_host_versions.py",
-        "cluster/hosts/test_holds_lock.py",
     ])
     .run(context, &mut command)
 }

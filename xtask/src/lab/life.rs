@@ -118,10 +118,8 @@ impl Lab {
             let names: Vec<&str> = names.into_iter().collect();
             say(&format!("{:5.1} s  {}", started.elapsed().as_secs_f64(), names.join(", ")));
         }
-        if of.contains(&gateway::PHASE) && gate::turns_on(self) {
-            let took = wait::until("the promotion gate is on", START_SECONDS_MAX, || {
-                gate::approved(&self.name, Zone::Geneva)?.context("etcd has no record of approvals").map(drop)
-            })?;
+        if of.contains(&gateway::PHASE) && self.component(Zone::Geneva, gate::NAME).is_some() {
+            let took = wait::until("the promotion gate has a record", START_SECONDS_MAX, || gate::covers_all(&self.name))?;
             say(&format!("{:5.1} s  the record of approvals", took.as_secs_f64()));
         }
         Ok(())

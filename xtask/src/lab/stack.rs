@@ -112,10 +112,6 @@ pub struct Shape {
     #[arg(skip)]
     #[serde(default)]
     pub requests_max: Option<u32>,
-    /// Whether Patroni starts with the hook of release 0.6.0, and without the promotion gate's tag and wrappers.
-    #[arg(skip)]
-    #[serde(default)]
-    pub without_gate: bool,
 }
 
 fn one() -> u8 {
@@ -140,7 +136,6 @@ impl Default for Shape {
             gateways_later: false,
             filer_on_postgresql: false,
             skip_index_sync: false,
-            without_gate: false,
         }
     }
 }
@@ -172,9 +167,9 @@ pub struct Programs {
     pub etcd: PathBuf,
     /// HAProxy.
     pub haproxy: PathBuf,
-    /// The gateways' binary.
+    /// The binary of the gateways and of the promotion gate.
     pub cairn: PathBuf,
-    /// The binary that runs `cairn cluster init` and the promotion gate.
+    /// The binary that runs `cairn cluster init`.
     pub generator: PathBuf,
 }
 
@@ -224,7 +219,7 @@ pub fn components(lab: &Name, shape: &Shape, programs: &Programs) -> anyhow::Res
         if shape.has_postgresql() {
             components.push(generated.component(zone, &etcd::UNIT)?);
             components.push(patroni::component(lab, &generated, zone)?);
-            components.extend(gate::component(lab, &generated, shape, zone)?);
+            components.extend(gate::component(&generated, zone)?);
         }
         if shape.has_gateways() {
             components.push(gateway::component(lab, &generated, shape, zone, &programs.cairn)?);

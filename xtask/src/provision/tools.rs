@@ -197,7 +197,7 @@ pub const ETCD: Tool = Tool {
 /// Patroni, which elects the PostgreSQL primary.
 pub const PATRONI: Tool = Tool {
     name: "patroni",
-    recipe: Recipe::Python { packages: &["patroni[etcd3]==4.1.6", "psycopg2-binary==2.9.13"], program: "patroni" },
+    recipe: Recipe::Python { packages: &["patroni[etcd3]==5.0.0", "psycopg2-binary==2.9.13"], program: "patroni" },
 };
 
 /// The standard build of SeaweedFS (volumes of up to 30 GB), which is the build that the chart deploys.

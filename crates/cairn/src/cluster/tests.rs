@@ -68,16 +68,15 @@ fn the_example_gives_private_files_that_a_gateway_accepts() {
     assert!(workstation.run(utf16, false).unwrap().contains("is up to date"));
 }
 
-/// The install.sh of release 0.6.0 replaces `patroni/holds_lock.py` while Patroni still runs the gate's command line.
 #[test]
-fn the_promotion_gate_has_files_of_its_own_that_are_installed_before_its_tag() {
+fn the_promotion_gate_has_wrappers_that_are_installed_before_its_tag() {
     let workstation = Workstation::new();
     workstation.run(example(), false).unwrap();
     let own = |name: &str| workstation.read(&format!("hosts/gland-1/{name}"));
     let patroni = own("etc/patroni/patroni.yml");
     let services = own("host.env");
-    assert!(patroni.contains("cairn_gate: true") && patroni.contains("holds_lock.py --gate"), "{patroni}");
-    for name in ["holds_lock.py", "pg_rewind", "pg_basebackup"] {
+    assert!(patroni.contains("cairn_gate: true") && patroni.contains("cairn promotion-gate approve"), "{patroni}");
+    for name in ["pg_rewind", "pg_basebackup"] {
         assert!(patroni.contains(&format!("/etc/cairn/promotion-gate/{name}")), "{name}");
         assert!(own(&format!("etc/promotion-gate/{name}")).contains("promotion-gate"), "{name}");
     }

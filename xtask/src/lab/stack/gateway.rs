@@ -63,7 +63,7 @@ pub fn data(lab: &Name, zone: Zone) -> PathBuf {
 
 /// `cairn admin` for the gateway on this data directory.
 fn admin_command(cairn: &Path, data: &Path) -> Command {
-    let mut command = Command::new(cairn);
+    let mut command = crate::process::without_cairn_variables(cairn);
     command.args(["admin", "--json", "--data"]).arg(data);
     command
 }

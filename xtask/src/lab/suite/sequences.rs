@@ -269,7 +269,7 @@ impl Suite<'_, '_> {
     /// Returns the approved server's datacentre, at about the time of its promotion.
     fn switch_over_until_approved(&self, standby: usize) -> anyhow::Result<Zone> {
         let old = self.primary()?;
-        let approved = || gate::approved(self.name()?, old)?.context("the promotion gate is off");
+        let approved = || gate::approved(self.name()?, old)?.context("the promotion gate has no record");
         let before = approved()?;
         let mut now = before;
         let mut running = None;

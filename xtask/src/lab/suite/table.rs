@@ -191,9 +191,6 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("no_primary", "without a primary, the catalog's status names each server's error", |suite| {
                 suite.status_without_primary()
             }),
-            own("gate_rollout", "the members get the promotion gate one by one, and still elect after its rollback", |suite| {
-                suite.gate_rollout()
-            }),
         ],
     ),
     (

@@ -33,12 +33,12 @@ fn install(binary: &Path, link: &Path) -> anyhow::Result<()> {
 }
 
 impl Suite<'_, '_> {
-    /// Runs in a separate lab that starts with `release`. On hosts too, the gateways are upgraded before Patroni gets the gate.
+    /// Runs in a separate lab that starts with `release`. As on hosts, the gate's hook is the installed binary.
     pub fn rolling_upgrade(&mut self, release: &Release) -> anyhow::Result<()> {
         let previous = release.binary(self.context)?;
         let link = self.context.workspace.target().join("xtask/lab-cairn");
         install(&previous, &link)?;
-        let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, without_gate: true, ..Shape::default() };
+        let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
         let programs = Programs { cairn: link.clone(), ..Programs::of(self.context) };
         self.in_new_lab("roll", shape, &programs, |suite| suite.upgrade_under_load(release.format, &previous, &link))
     }
@@ -103,7 +103,7 @@ impl Suite<'_, '_> {
     }
 
     fn finalize_upgrade(&self) -> anyhow::Result<()> {
-        let status = self.administer(Zone::Geneva, &["upgrade", "finalize"])?;
+        let status = self.administer(Zone::Geneva, &["upgrade", "finalize-format", "--apply"])?;
         ensure!(status["finalized"] == true && status["databases"].as_array().is_some_and(|all| all.len() == 2), "{status}");
         Ok(())
     }

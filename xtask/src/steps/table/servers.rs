@@ -43,7 +43,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "elections",
-        what: "Patroni promotes no server that lacks an acknowledged write, with or without the gate, and elections resume",
+        what: "Patroni promotes no server that lacks an acknowledged write, and elections resume",
         needs: WITH_PATRONI,
         seconds: 180,
         cpu_seconds: 240,

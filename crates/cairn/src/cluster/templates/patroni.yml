@@ -4,7 +4,7 @@
 {% set method = "scram-sha-256 clientcert=verify-ca" if cluster.tls else "scram-sha-256" %}
 scope: cairn
 name: "{{ host.name }}"
-# The promotion gate turns itself on when all members have this tag. It promises the pre_promote and bin_name below.
+# This tag promises the pre_promote and bin_name below. The promotion gate creates no record while a member lacks it.
 tags:
   cairn_gate: true
 
@@ -71,12 +71,7 @@ postgresql:
   bin_name:
     pg_rewind: /etc/cairn/promotion-gate/pg_rewind
     pg_basebackup: /etc/cairn/promotion-gate/pg_basebackup
-  pre_promote: >-
-    /usr/bin/python3 -IS /etc/cairn/promotion-gate/holds_lock.py --gate {{ gate }} /etc/cairn/patroni
-    {{ scheme }}://{{ host.address }}:2379 /service/cairn/leader {{ host.name }}
-{% if cluster.tls %}
-    /etc/cairn/patroni/ca.crt /etc/cairn/patroni/host.crt /etc/cairn/patroni/host.key
-{% endif %}
+  pre_promote: /usr/local/lib/cairn/cairn promotion-gate approve /etc/cairn/patroni
   basebackup: [checkpoint: fast]
   authentication:
 {% for purpose, role in [["superuser", "postgres"], ["replication", "replicator"], ["rewind", "rewinder"]] %}

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use super::schedule::Milestone;
 use super::{PROGRESS, SERVICE_SECONDS_MAX, serving_since};
@@ -16,15 +18,11 @@ use crate::lab::stack::{gate, patroni};
 use crate::lab::suite::gateways::Fault;
 use crate::lab::suite::{RECOVERY_SECONDS_MAX, Suite, seconds};
 use crate::lab::wal_disk::WalDisk;
-use crate::lab::{database, http};
+use crate::lab::{database, http, life};
 use crate::{clock, wait};
 
 /// Replaces the hook. It ignores Patroni's SIGTERM, and permits no promotion if it is resumed.
-const HUNG_HOOK: &str = r#"import os, signal
-os.write(2, b"the hook hangs\n")
-os.kill(os.getpid(), signal.SIGSTOP)
-raise SystemExit(1)
-"#;
+const HUNG_HOOK: &str = "sh -c 'echo the hook hangs >&2; kill -STOP $$; exit 1'";
 /// Makes SIGXFSZ end `pg_rewind` while it overwrites a large file, such as a WAL segment.
 const LIMITED_EXEC: &str = "\nulimit -c 0; ulimit -f 2048; exec ";
 const MISSING_MEMBERS: &str = "cairn_catalog_quorum_missing_members{";
@@ -87,10 +85,22 @@ impl Suite<'_, '_> {
 
     pub(super) fn hang_hook(&mut self, standby: usize) -> anyhow::Result<Zone> {
         let candidate = self.wait_for_standbys()?.others().nth(standby).context("no such standby")?;
-        let hook = EditedScript::new(self.name()?, candidate, "holds_lock.py", |_| HUNG_HOOK.to_owned())?;
+        self.override_settings(candidate, &json!({"postgresql": {"pre_promote": HUNG_HOOK}}))?;
         self.fail_promotion(candidate, "the hook hangs")?;
-        hook.restore()?;
+        self.override_settings(candidate, &json!({}))?;
         Ok(candidate)
+    }
+
+    /// Returns when this member's Patroni has merged these settings over the generated ones.
+    fn override_settings(&self, zone: Zone, settings: &Value) -> anyhow::Result<()> {
+        let name = self.name()?;
+        let log = NewLines::of(name, zone, patroni::NAME)?;
+        // Patroni reads the files of its directory in the order of their names.
+        fs::write(component::directory(name, Home::Zone(zone), patroni::NAME).join("with-fault.yml"), settings.to_string())?;
+        let manager = self.lab()?.component(zone, patroni::NAME).and_then(|manager| manager.process_id(name));
+        life::signal(i32::try_from(manager.context("Patroni is down")?)?, Signal::HUP);
+        let has_reloaded = || log.expect_text("Reloading PostgreSQL configuration");
+        wait::until("Patroni has reloaded its files", RECOVERY_SECONDS_MAX, has_reloaded).map(drop)
     }
 
     /// An election may need a watcher, so they return even without a promotion.
