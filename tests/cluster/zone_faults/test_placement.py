@@ -105,7 +105,7 @@ class Placement(Machine):
     def start(self, databases: int = 1) -> None:
         self.sites = [Site(self, zone) for zone in ZONES]
         self.databases = [Database(self, f"postgres-{number}") for number in range(databases)]
-        first, *others = (f'connection = "{database.connection}"\n' for database in self.databases)
+        first, *others = (f'connection = "{database.connection}"\nfailover = "external"\n' for database in self.databases)
         additional = "".join(f"[[additional_databases]]\n{table}" for table in others)
         self.metrics, self.console = self.free_address(), self.free_address()
         tables = f"[postgresql]\nwatchdog = true\n{first}{zone_tables(self.sites)}{additional}"
@@ -206,7 +206,7 @@ class Placement(Machine):
                     return
                 if self.headers["authorization"] != "Bearer rotated":
                     status = 401
-                elif self.path != "/apis/discovery.k8s.io/v1/namespaces/storage/endpointslices":
+                elif self.path.rstrip("?") != "/apis/discovery.k8s.io/v1/namespaces/storage/endpointslices":
                     status = 404
                 body = json.dumps({"items": [{"endpoints": [endpoint]} for endpoint in test.endpoints]}).encode()
                 self.send_response(status)
