@@ -6,7 +6,7 @@ use cairn_admin_api::tokens::tenant_of;
 use cairn_store::directory::{Actor, Reach};
 
 use crate::authority::Authority;
-use crate::network::ClientCertificate;
+use crate::certificates::ClientCertificate;
 
 /// An authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq)]

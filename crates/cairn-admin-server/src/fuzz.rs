@@ -11,9 +11,9 @@ use http::{HeaderMap, HeaderValue};
 use serde_json::{Map, Value};
 
 use crate::handlers::losses::{parse_position, position};
-use crate::network::Tokens;
 use crate::network::authenticate::{Presented, presented};
 use crate::request::{normalize_path, parse_query};
+use crate::tokens::Tokens;
 
 /// A path, a query and a body, one per line. Each is either rejected or survives a round trip.
 pub fn request(data: &[u8]) {

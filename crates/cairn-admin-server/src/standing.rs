@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use crate::Admin;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::network::Tokens;
+use crate::tokens::Tokens;
 
 /// The operations that are neither a plain read nor a plain change.
 const DEMANDS: [(&str, Demand); 15] = [

@@ -23,8 +23,8 @@ mod visit;
 
 use std::sync::Arc;
 
-use cairn_admin_server::Admin;
-use cairn_admin_server::network::{Attempts, ClientCas, TokenSource};
+use cairn_admin_server::network::Attempts;
+use cairn_admin_server::{Admin, ClientCas, TokenSource};
 use cairn_s3::{Handshake, S3Service};
 
 /// What the console serves, and how.

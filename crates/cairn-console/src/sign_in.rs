@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use cairn_admin_api::ConsoleLink;
 use cairn_admin_server::console::{LinkHolder, Viewer, stored_access};
-use cairn_admin_server::network::{Tokens, Verdict};
-use cairn_admin_server::{Authority, LinkIssuer, Turn, connections};
+use cairn_admin_server::network::Verdict;
+use cairn_admin_server::{Authority, LinkIssuer, Tokens, Turn, connections};
 use cairn_s3::SourceAddress;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;

@@ -3,8 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use cairn_admin_server::network::{self, ClientCas, TokenSource};
-use cairn_admin_server::{Admin, PublicUrl};
+use cairn_admin_server::{Admin, ClientCas, PublicUrl, TokenSource, network};
 use cairn_console::sso::{SignOnCounts, SingleSignOn};
 use cairn_console::{Console, Settings};
 use cairn_engines::ServeError;

@@ -1,14 +1,17 @@
-//! TLS certificates for S3 and the admin API, reloaded when their files change.
+//! TLS certificates for S3, the admin API and the connections to SeaweedFS, reloaded when their files change.
 //!
 //! Invalid files replace nothing: the last valid certificates stay in use, and the log and a metric report the failure. All files
 //! are checked every few seconds and on SIGHUP ([`reload_job`]), and the admin API's files also for each connection.
+
+pub mod zones;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::network::{ClientCas, ClientCertificate, PlainHttpResponse, fingerprint, require_tls};
+use cairn_admin_server::network::{PlainHttpResponse, require_tls};
+use cairn_admin_server::{ClientCas, ClientCertificate, fingerprint};
 use cairn_config::file::read_pem;
 use cairn_config::tls::select_provider;
 use cairn_jobs::Registration;
@@ -57,11 +60,11 @@ impl Purpose {
 /// The paths of the PEM files.
 #[derive(Debug, Clone)]
 pub struct Files {
-    /// The server certificate, followed by its issuers.
+    /// The gateway's certificate, followed by its issuers.
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// The CAs of client certificates, if those are accepted.
+    /// The CAs of the peers' certificates, if those are verified.
     pub client_ca: Option<PathBuf>,
 }
 
@@ -72,8 +75,8 @@ impl Files {
 }
 
 /// The certificates in use, and the result of the latest read.
-struct ReloadState {
-    config: Arc<ServerConfig>,
+struct ReloadState<C> {
+    config: Arc<C>,
     /// The start and end of the certificate's validity in Unix seconds, if they could be parsed.
     validity: Option<certificate::Validity>,
     /// The CAs with which `config` verifies clients.
@@ -87,18 +90,30 @@ struct ReloadState {
 }
 
 /// Certificates that are reloaded from their files. Open connections keep the ones that they started with.
-pub struct Certificates {
-    purpose: Purpose,
+pub struct Certificates<C = ServerConfig> {
+    name: String,
     files: Files,
-    state: Mutex<ReloadState>,
+    build: Box<Build<C>>,
+    state: Mutex<ReloadState<C>>,
     replaced: Counter,
     failed: Counter,
 }
 
-/// The state of one listener's certificates, for metrics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Makes a configuration from the files.
+type Build<C> = dyn Fn(&Contents, &Files) -> Result<Loaded<C>, String> + Send + Sync;
+
+/// [`Certificates`] of a server or of a client.
+pub trait Reloadable: Send + Sync {
+    fn status(&self) -> CertificateStatus;
+
+    /// Reloads the files if they have changed. With `is_requested`, the outcome is always logged. Blocks on disk I/O.
+    fn refresh(&self, is_requested: bool);
+}
+
+/// The state of one listener's or client's certificates, for metrics.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateStatus {
-    pub purpose: Purpose,
+    pub name: String,
     /// Successful reloads since the process started.
     pub replaced: u64,
     /// Failed reloads.
@@ -114,21 +129,19 @@ pub struct CertificateStatus {
 impl Certificates {
     /// Loads the certificates. Blocks on disk I/O.
     pub fn load(purpose: Purpose, files: Files) -> Result<Self, String> {
-        let contents = Contents::read(&files)?;
-        let Loaded { config, validity, client_cas } = contents.config(purpose, &files)?;
-        let state = ReloadState { config, validity, client_cas, seen: contents.hash(), is_unreadable: false, is_unusable: false };
-        Ok(Self { purpose, files, state: Mutex::new(state), replaced: Counter::new(), failed: Counter::new() })
+        Self::with(purpose.name().to_owned(), files, Box::new(move |contents, files| contents.config(purpose, files)))
+    }
+}
+
+impl<C: Send + Sync> Reloadable for Certificates<C> {
+    fn refresh(&self, is_requested: bool) {
+        self.reload(is_requested);
     }
 
-    /// The configuration in use, without checking the files.
-    pub fn in_use(&self) -> Arc<ServerConfig> {
-        self.state.lock().config.clone()
-    }
-
-    pub fn status(&self) -> CertificateStatus {
+    fn status(&self) -> CertificateStatus {
         let state = self.state.lock();
         CertificateStatus {
-            purpose: self.purpose,
+            name: self.name.clone(),
             replaced: self.replaced.get(),
             failed: self.failed.get(),
             is_stale: state.is_unreadable || state.is_unusable,
@@ -136,9 +149,23 @@ impl Certificates {
             not_before_seconds: state.validity.map(|validity| validity.not_before),
         }
     }
+}
+
+impl<C> Certificates<C> {
+    fn with(name: String, files: Files, build: Box<Build<C>>) -> Result<Self, String> {
+        let contents = Contents::read(&files)?;
+        let Loaded { config, validity, client_cas } = build(&contents, &files)?;
+        let state = ReloadState { config, validity, client_cas, seen: contents.hash(), is_unreadable: false, is_unusable: false };
+        Ok(Self { name, files, build, state: Mutex::new(state), replaced: Counter::new(), failed: Counter::new() })
+    }
+
+    /// The configuration in use, without checking the files.
+    pub fn in_use(&self) -> Arc<C> {
+        self.state.lock().config.clone()
+    }
 
     /// An expired certificate must not replace one that is still valid.
-    fn not_expired(&self, usable: Loaded, in_use: Option<certificate::Validity>) -> Result<Loaded, String> {
+    fn not_expired(&self, usable: Loaded<C>, in_use: Option<certificate::Validity>) -> Result<Loaded<C>, String> {
         let now = UnixTime::now().as_secs();
         let is_expired = |validity: Option<certificate::Validity>| validity.is_some_and(|validity| validity.not_after < now);
         if is_expired(usable.validity) && !is_expired(in_use) {
@@ -149,15 +176,15 @@ impl Certificates {
 
     /// Reloads the files if they have changed, and returns the configuration in use. A failure is logged once. Blocks on disk
     /// I/O.
-    pub fn current(&self) -> Arc<ServerConfig> {
+    pub fn current(&self) -> Arc<C> {
         self.reload(false)
     }
 
     /// Like [`Certificates::current`]. With `is_requested`, the outcome is logged even if nothing has changed.
-    fn reload(&self, is_requested: bool) -> Arc<ServerConfig> {
+    fn reload(&self, is_requested: bool) -> Arc<C> {
         let contents = Contents::read(&self.files);
         let mut state = self.state.lock();
-        let listener = self.purpose.name();
+        let listener = self.name.as_str();
         let contents = match contents {
             Ok(contents) => contents,
             Err(error) => {
@@ -179,7 +206,7 @@ impl Certificates {
             return state.config.clone();
         }
         state.seen = hash;
-        let loaded = contents.config(self.purpose, &self.files).and_then(|loaded| self.not_expired(loaded, state.validity));
+        let loaded = (self.build)(&contents, &self.files).and_then(|loaded| self.not_expired(loaded, state.validity));
         match loaded {
             Ok(Loaded { config, validity, client_cas }) => {
                 tracing::info!(listener, "reloaded the TLS certificates");
@@ -199,7 +226,7 @@ impl Certificates {
     }
 
     fn report_failure(&self, error: &str) {
-        let listener = self.purpose.name();
+        let listener = self.name.as_str();
         tracing::error!(listener, error, "cannot reload the TLS certificates; keeping the previous ones");
         self.failed.add(1);
     }
@@ -238,12 +265,12 @@ pub fn hangups() -> Option<Signal> {
 }
 
 /// Reloads certificates every few seconds and on SIGHUP.
-pub fn reload_job(all: Vec<Arc<Certificates>>, hangups: Option<Signal>) -> Registration {
+pub fn reload_job(all: Vec<Arc<dyn Reloadable>>, hangups: Option<Signal>) -> Registration {
     let hangups = Arc::new(tokio::sync::Mutex::new(hangups));
     Registration::watcher("certificates", move |_| reload_periodically(all.clone(), hangups.clone()))
 }
 
-async fn reload_periodically(all: Vec<Arc<Certificates>>, hangups: Arc<tokio::sync::Mutex<Option<Signal>>>) {
+async fn reload_periodically(all: Vec<Arc<dyn Reloadable>>, hangups: Arc<tokio::sync::Mutex<Option<Signal>>>) {
     loop {
         let hung_up = async {
             match &mut *hangups.lock().await {
@@ -254,7 +281,7 @@ async fn reload_periodically(all: Vec<Arc<Certificates>>, hangups: Arc<tokio::sy
         let is_requested = tokio::time::timeout(RELOAD_INTERVAL, hung_up).await.unwrap_or(false);
         for certificates in &all {
             let certificates = certificates.clone();
-            cairn_jobs::resume_panic(tokio::task::spawn_blocking(move || certificates.reload(is_requested)).await);
+            cairn_jobs::resume_panic(tokio::task::spawn_blocking(move || certificates.refresh(is_requested)).await);
         }
     }
 }
@@ -320,9 +347,9 @@ fn openssl_name(suite: CipherSuite) -> Option<&'static str> {
 const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
-/// A server configuration, its certificate's validity period and the CAs of its clients.
-struct Loaded {
-    config: Arc<ServerConfig>,
+/// A configuration, its certificate's validity period and the CAs of its clients.
+struct Loaded<C> {
+    config: Arc<C>,
     validity: Option<certificate::Validity>,
     client_cas: Vec<CertificateDer<'static>>,
 }
@@ -345,7 +372,7 @@ impl Contents {
         hash.finalize().into()
     }
 
-    fn config(&self, purpose: Purpose, files: &Files) -> Result<Loaded, String> {
+    fn config(&self, purpose: Purpose, files: &Files) -> Result<Loaded<ServerConfig>, String> {
         let [certificate, key, ca @ ..] = self.0.as_slice() else {
             return Err("there is no certificate".to_owned());
         };

@@ -3,66 +3,21 @@
 //! This applies to every path and method. A rejection does not reveal how close a guess was.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::response::IntoResponse;
 use cairn_admin_api::tokens::TOKEN_LENGTH_MAX;
-use cairn_config::file::{Kind, read_secret, values};
 use cairn_s3::SourceAddress;
 use http::header::{AUTHORIZATION, CONNECTION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 
 use super::attempts::{Attempts, Verdict};
-use super::certificates::ClientCertificate;
-use super::tokens::Tokens;
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
 use crate::error::ApiError;
+use crate::{ClientCertificate, TokenSource};
 use cairn_admin_api::FailureCode;
-
-/// The source of the accepted tokens.
-#[derive(Clone)]
-pub enum TokenSource {
-    /// A file. It is read for every request with a token, so removing a token takes effect at once.
-    File(PathBuf),
-    /// A fixed set.
-    Given(Tokens),
-}
-
-impl TokenSource {
-    /// Returns the name of the token if it is accepted. Fails if the file is unusable. Blocks on the disk.
-    fn find(&self, sent: &[u8]) -> Result<Option<String>, String> {
-        Ok(self.load()?.find(sent).map(str::to_owned))
-    }
-
-    /// Returns the tokens that are accepted now. Blocks on the disk.
-    pub fn load(&self) -> Result<Tokens, String> {
-        match self {
-            Self::Given(tokens) => Ok(tokens.clone()),
-            Self::File(file) => {
-                let text = read_secret(file, Kind::Regular).map_err(|error| error.to_string())?;
-                Tokens::parse(&text).map_err(|message| format!("{}: {message}", file.display()))
-            }
-        }
-    }
-
-    /// Returns the hashes of a tenant's tokens. Unlike [`Self::load`], it accepts a file without any token. Blocks on the disk.
-    pub(crate) fn hashes_of_tenant(&self, tenant: &str) -> Result<Vec<[u8; 32]>, String> {
-        if let Self::File(file) = self
-            && read_secret(file, Kind::Regular).is_ok_and(|text| values(&text).next().is_none())
-        {
-            return Ok(Vec::new());
-        }
-        Ok(self.load()?.hashes_of_tenant(tenant))
-    }
-
-    /// Checks that the tokens can be read. Blocks on the disk.
-    pub fn check(&self) -> Result<(), String> {
-        self.find(b"").map(drop)
-    }
-}
 
 /// The client of a connection.
 #[derive(Debug, Clone)]

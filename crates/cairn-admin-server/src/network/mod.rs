@@ -5,9 +5,7 @@
 
 mod attempts;
 pub(super) mod authenticate;
-mod certificates;
 mod plain_http;
-pub(super) mod tokens;
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,15 +21,12 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 
 pub use self::attempts::{Attempts, Verdict};
-pub use self::authenticate::TokenSource;
 use self::authenticate::{Authenticator, Peer};
-pub use self::certificates::{ClientCas, ClientCertificate, fingerprint};
 use self::plain_http::linger;
 pub use self::plain_http::{PlainHttpResponse, require_tls};
-pub use self::tokens::Tokens;
 use super::connections::{self, HttpResponse};
 use super::error::ApiError;
-use super::{Admin, router};
+use super::{Admin, ClientCas, ClientCertificate, TokenSource, router};
 use cairn_admin_api::FailureCode;
 
 /// Excess connections wait in the kernel's backlog.

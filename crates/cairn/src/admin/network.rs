@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_admin_api::tokens::HOW_TO_MAKE;
-use cairn_admin_server::network::{ClientCas, Settings, TokenSource, Tokens};
+use cairn_admin_server::network::Settings;
+use cairn_admin_server::{ClientCas, TokenSource, Tokens};
 use cairn_engines::ServeError;
 
 use crate::cli::ServeOptions;

@@ -2,6 +2,7 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 
 use super::*;
+use crate::Tokens;
 
 const ONE: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";

@@ -16,7 +16,7 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    pub(super) fn of(chain: &[CertificateDer<'static>]) -> Option<Self> {
+    pub(crate) fn of(chain: &[CertificateDer<'static>]) -> Option<Self> {
         Some(Self { fingerprint: fingerprint(chain.first()?), chain: chain.into() })
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! Only their SHA-256 hashes are kept. No salt or slow hash is needed, because a token must hold at least 32 random bytes.
 
+use std::path::PathBuf;
+
 use cairn_admin_api::tokens::{parse, tenant_of};
+use cairn_config::file::{Kind, read_secret, values};
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
@@ -53,6 +56,48 @@ impl Tokens {
         // Positions start at 1, so 0 means that no hash matched.
         let index = usize::try_from(found).ok()?.checked_sub(1)?;
         self.0.get(index).map(|known| known.name.as_str())
+    }
+}
+
+/// The source of the accepted tokens.
+#[derive(Clone)]
+pub enum TokenSource {
+    /// A file. It is read for every request with a token, so removing a token takes effect at once.
+    File(PathBuf),
+    /// A fixed set.
+    Given(Tokens),
+}
+
+impl TokenSource {
+    /// Returns the name of the token if it is accepted. Fails if the file is unusable. Blocks on the disk.
+    pub(crate) fn find(&self, sent: &[u8]) -> Result<Option<String>, String> {
+        Ok(self.load()?.find(sent).map(str::to_owned))
+    }
+
+    /// Returns the tokens that are accepted now. Blocks on the disk.
+    pub fn load(&self) -> Result<Tokens, String> {
+        match self {
+            Self::Given(tokens) => Ok(tokens.clone()),
+            Self::File(file) => {
+                let text = read_secret(file, Kind::Regular).map_err(|error| error.to_string())?;
+                Tokens::parse(&text).map_err(|message| format!("{}: {message}", file.display()))
+            }
+        }
+    }
+
+    /// Returns the hashes of a tenant's tokens. Unlike [`Self::load`], it accepts a file without any token. Blocks on the disk.
+    pub(crate) fn hashes_of_tenant(&self, tenant: &str) -> Result<Vec<[u8; 32]>, String> {
+        if let Self::File(file) = self
+            && read_secret(file, Kind::Regular).is_ok_and(|text| values(&text).next().is_none())
+        {
+            return Ok(Vec::new());
+        }
+        Ok(self.load()?.hashes_of_tenant(tenant))
+    }
+
+    /// Checks that the tokens can be read. Blocks on the disk.
+    pub fn check(&self) -> Result<(), String> {
+        self.find(b"").map(drop)
     }
 }
 
