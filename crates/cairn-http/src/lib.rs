@@ -4,52 +4,54 @@
 //! to the [`Server`] that it was created for, or to that server's [`Proxy`]. It never repeats a request that the server may have
 //! received.
 //!
+//! The pool is hyper-util's. `reqwest` does not suit, because it resolves `.` and `..` in a path, which an S3 key may contain.
+//!
 //! Request bodies are buffered. The SeaweedFS zone has its own client, which streams them.
 
 mod origin;
 mod server;
 mod stream;
 
+use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::HOST;
-use http::{Request, Response};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use http::uri::Scheme;
+use http::{HeaderValue, Request, Response, Uri};
+use http_body_util::Full;
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::time::timeout;
+use tower::util::BoxCloneSyncService;
 
 pub use origin::{Origin, OriginError};
 pub use server::{Proxy, Server};
 pub use stream::Body;
-use stream::Receiving;
 
 /// How long an idle connection is kept. It is shorter than common idle timeouts of servers, including the admin API's.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 const IDLE_COUNT_MAX: usize = 64;
 
-type Sender = SendRequest<Full<Bytes>>;
+type Connector = BoxCloneSyncService<Uri, TokioIo<Box<dyn server::Stream>>, Error>;
 
 /// Why a request has no response. After `Connect` and `Tls`, nothing was sent; otherwise the server may have acted.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// The server could not be reached.
     #[error("{0}")]
-    Connect(io::Error),
+    Connect(Arc<io::Error>),
     /// The TLS handshake failed.
     #[error("{0}")]
-    Tls(io::Error),
+    Tls(Arc<io::Error>),
     /// The connection failed before the response's headers arrived.
-    #[error(transparent)]
-    NoResponse(hyper::Error),
+    #[error("{}", .0.source().unwrap_or(.0))]
+    NoResponse(#[source] Arc<legacy::Error>),
     /// The connection failed during the response's body.
     #[error(transparent)]
-    Incomplete(Box<dyn std::error::Error + Send + Sync>),
+    Incomplete(Arc<hyper::Error>),
     /// The response's body exceeds this number of bytes.
     #[error("the response is larger than {0} bytes")]
     TooLarge(usize),
@@ -78,95 +80,49 @@ impl Limits {
 
 /// A client of one server. It connects on first use, and may send several requests at once.
 pub struct Client {
-    server: Server,
+    pool: Box<legacy::Client<Connector, Full<Bytes>>>,
+    host: HeaderValue,
     limits: Limits,
-    pool: Arc<Pool>,
 }
-
-/// Idle connections and when each was last used. They are reused because a TLS handshake takes longer than most requests.
-#[derive(Default)]
-struct Pool(Mutex<Vec<(Sender, Instant)>>);
 
 impl Client {
     /// Creates a client. It does not connect.
     pub fn new(server: Server, limits: Limits) -> Self {
-        Self { server, limits, pool: Arc::default() }
+        let host = server.host();
+        let server = Arc::new(server);
+        let connector = tower::service_fn(move |_| Arc::clone(&server).connect_within(limits.connect_timeout));
+        let pool = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_MAX)
+            .pool_max_idle_per_host(IDLE_COUNT_MAX)
+            .build(Connector::new(connector));
+        Self { pool: Box::new(pool), host, limits }
     }
 
     /// Sends a request whose URI is a path and query, and returns the response whatever its status. Adds `Host` if it is missing.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        let mut request = request.map(Full::new);
-        request.headers_mut().entry(HOST).or_insert_with(|| self.server.host());
         let Limits { timeout: deadline, response_bytes_max, .. } = self.limits;
         let exchange = async {
-            let (sender, response) = self.start(request).await?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, response_bytes_max).collect().await.map_err(|error| {
-                if error.is::<LengthLimitError>() { Error::TooLarge(response_bytes_max) } else { Error::Incomplete(error) }
-            })?;
-            self.pool.keep(sender);
-            Ok(Response::from_parts(head, body.to_bytes()))
+            let (head, body) = self.stream(request).await?.into_parts();
+            Ok(Response::from_parts(head, body.collect(response_bytes_max).await?))
         };
         timeout(deadline, exchange).await.unwrap_or(Err(Error::TimedOut(deadline)))
     }
 
     /// Like [`Client::send`], for a response of any size. The deadline applies to its headers, and then to each piece.
-    pub async fn stream(&self, request: Request<Bytes>) -> Result<Response<Body>, Error> {
-        let mut request = request.map(Full::new);
+    pub async fn stream(&self, mut request: Request<Bytes>) -> Result<Response<Body>, Error> {
+        request.headers_mut().entry(HOST).or_insert_with(|| self.host.clone());
+        // The pool needs an absolute URI, but the connector ignores it, and only the path and the query are sent.
+        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+        let uri = Uri::builder().scheme(Scheme::HTTP).authority("server").path_and_query(path).build();
+        *request.uri_mut() = uri.map_err(|error| Error::Connect(io::Error::other(error).into()))?;
         let silence_max = self.limits.timeout;
-        request.headers_mut().entry(HOST).or_insert_with(|| self.server.host());
-        let (sender, response) = timeout(silence_max, self.start(request)).await.unwrap_or(Err(Error::TimedOut(silence_max)))?;
-        Ok(response
-            .map(|incoming| Receiving { incoming, sender: Some(sender), pool: self.pool.clone(), silence_max }.into_body()))
-    }
-
-    /// Sends the request on an idle connection, or on a new one.
-    async fn start(&self, mut request: Request<Full<Bytes>>) -> Result<(Sender, Response<Incoming>), Error> {
-        while let Some(mut sender) = self.pool.take() {
-            if sender.ready().await.is_err() {
-                continue;
-            }
-            match sender.try_send_request(request).await {
-                Ok(response) => return Ok((sender, response)),
-                Err(mut error) => match error.take_message() {
-                    // The connection closed before anything was sent, so a retry is safe.
-                    Some(unsent) => request = unsent,
-                    None => return Err(Error::NoResponse(error.into_error())),
-                },
-            }
-        }
-        let mut sender = self.connect().await?;
-        let response = sender.send_request(request).await.map_err(Error::NoResponse)?;
-        Ok((sender, response))
-    }
-
-    async fn connect(&self) -> Result<Sender, Error> {
-        let stream = match self.limits.connect_timeout {
-            None => self.server.connect().await?,
-            Some(deadline) => timeout(deadline, self.server.connect()).await.map_err(|_| {
-                let message = format!("no connection within {} s", deadline.as_secs_f64());
-                Error::Connect(io::Error::new(io::ErrorKind::TimedOut, message))
-            })??,
-        };
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(Error::NoResponse)?;
-        // The task ends when the sender is dropped.
-        tokio::spawn(connection);
-        Ok(sender)
-    }
-}
-
-impl Pool {
-    fn take(&self) -> Option<Sender> {
-        let mut idle = self.0.lock();
-        idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_MAX);
-        idle.pop().map(|(sender, _)| sender)
-    }
-
-    fn keep(&self, sender: Sender) {
-        let mut idle = self.0.lock();
-        if idle.len() < IDLE_COUNT_MAX {
-            idle.push((sender, Instant::now()));
-        }
+        let response = timeout(silence_max, self.pool.request(request.map(Full::new))).await;
+        let response = response.map_err(|_| Error::TimedOut(silence_max))?.map_err(|error| {
+            let of_connector = error.source().and_then(|source| source.downcast_ref::<Error>()).cloned();
+            of_connector.unwrap_or_else(|| Error::NoResponse(error.into()))
+        })?;
+        Ok(response.map(|incoming| Body::receiving(incoming, silence_max)))
     }
 }
 

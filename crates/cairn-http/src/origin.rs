@@ -58,4 +58,9 @@ impl Origin {
         let authority = HeaderValue::from_str(authority.as_str()).map_err(|_| OriginError::Host)?;
         Ok(Self { is_https, host, port, authority })
     }
+
+    pub(crate) fn uri(&self) -> http::Result<Uri> {
+        let scheme = if self.is_https { "https" } else { "http" };
+        Uri::builder().scheme(scheme).authority(self.authority.as_bytes()).path_and_query("/").build()
+    }
 }

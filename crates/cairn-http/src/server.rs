@@ -2,14 +2,19 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::HeaderValue;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tower::ServiceExt as _;
 
 use crate::{Error, Origin};
 
@@ -18,33 +23,28 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
 /// An HTTP proxy.
 pub struct Proxy {
     /// Its address.
     pub origin: Origin,
     /// The value of `Proxy-Authorization`.
-    pub authorization: Option<String>,
+    pub authorization: Option<HeaderValue>,
 }
 
 impl Proxy {
     /// Opens a tunnel with CONNECT (RFC 9110, section 9.3.6).
-    async fn tunnel(&self, to: &Origin) -> io::Result<TcpStream> {
-        const HEAD_BYTES_MAX: usize = 16 << 10;
-        let mut stream = TcpStream::connect((self.origin.host.as_str(), self.origin.port)).await?;
-        let target =
-            if to.host.contains(':') { format!("[{}]:{}", to.host, to.port) } else { format!("{}:{}", to.host, to.port) };
-        let credentials = self.authorization.as_ref().map_or_default(|value| format!("Proxy-Authorization: {value}\r\n"));
-        stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{credentials}\r\n").as_bytes()).await?;
-        // Everything after the head belongs to the server, so this must not read ahead.
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
-            head.push(stream.read_u8().await?);
+    async fn tunnel(&self, to: &Origin) -> Result<TcpStream, tower::BoxError> {
+        let mut tunnel = Tunnel::new(self.origin.uri()?, HttpConnector::new());
+        if let Some(authorization) = &self.authorization {
+            tunnel = tunnel.with_auth(authorization.clone());
         }
-        match String::from_utf8_lossy(&head).split_whitespace().nth(1).and_then(|status| status.parse::<u16>().ok()) {
-            Some(200..300) => Ok(stream),
-            Some(status) => Err(io::Error::other(format!("it responded with status {status}"))),
-            None => Err(io::Error::other("it does not speak HTTP")),
-        }
+        Ok(tunnel.oneshot(to.uri()?).await?.into_inner())
     }
 }
 
@@ -62,7 +62,7 @@ impl Server {
         Self::tcp_through(origin, tls, None)
     }
 
-    /// Like [`Self::tcp`], through a tunnel. If the proxy cannot open one, the client connects directly.
+    /// Like [`Self::tcp`], through a tunnel.
     pub fn tcp_through(origin: &Origin, tls: Option<Arc<ClientConfig>>, proxy: Option<Proxy>) -> Self {
         Self(Transport::Tcp(origin.clone(), tls, proxy.map(Box::new)))
     }
@@ -83,26 +83,38 @@ impl Server {
         }
     }
 
-    pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>, Error> {
+    pub(crate) async fn connect_within(self: Arc<Self>, deadline: Option<Duration>) -> Result<TokioIo<Box<dyn Stream>>, Error> {
+        let deadline = deadline.unwrap_or(Duration::MAX);
+        let stream = tokio::time::timeout(deadline, self.connect()).await.map_err(|_| {
+            let message = format!("no connection within {} s", deadline.as_secs_f64());
+            unreachable(io::Error::new(io::ErrorKind::TimedOut, message))
+        })?;
+        stream.map(TokioIo::new)
+    }
+
+    async fn connect(&self) -> Result<Box<dyn Stream>, Error> {
         let (origin, tls, proxy) = match &self.0 {
-            Transport::Unix(connect) => return Ok(Box::new(connect().await.map_err(Error::Connect)?)),
+            Transport::Unix(connect) => return Ok(Box::new(connect().await.map_err(unreachable)?)),
             Transport::Tcp(origin, tls, proxy) => (origin, tls, proxy),
         };
-        let direct = TcpStream::connect((origin.host.as_str(), origin.port));
         let stream = match proxy {
-            None => direct.await,
-            Some(proxy) => match proxy.tunnel(origin).await {
-                Err(cause) => direct.await.map_err(|error| io::Error::other(format!("{error}; through the proxy: {cause}"))),
-                tunnel => tunnel,
-            },
+            None => TcpStream::connect((origin.host.as_str(), origin.port)).await,
+            Some(proxy) => proxy.tunnel(origin).await.map_err(|error| {
+                io::Error::other(format!("the proxy {} failed: {error}. Check HTTPS_PROXY and NO_PROXY", proxy.origin.host))
+            }),
         };
-        let stream = stream.map_err(Error::Connect)?;
+        let stream = stream.map_err(unreachable)?;
         let _ = stream.set_nodelay(true);
         if !origin.is_https {
             return Ok(Box::new(stream));
         }
-        let config = tls.clone().ok_or_else(|| Error::Tls(io::Error::other("https needs a CA certificate")))?;
-        let name = ServerName::try_from(origin.host.clone()).map_err(|error| Error::Tls(io::Error::other(error)))?;
-        Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(Error::Tls)?))
+        let refused = |error: io::Error| Error::Tls(error.into());
+        let config = tls.clone().ok_or_else(|| refused(io::Error::other("https needs a CA certificate")))?;
+        let name = ServerName::try_from(origin.host.clone()).map_err(|error| refused(io::Error::other(error)))?;
+        Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(refused)?))
     }
+}
+
+fn unreachable(error: io::Error) -> Error {
+    Error::Connect(error.into())
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
@@ -55,6 +56,27 @@ async fn requests_share_a_connection_and_name_the_host() {
         assert_eq!(get(&client).await.unwrap().body(), "12345678");
     }
     assert_eq!(*received.lock(), [format!("GET /a?b HTTP/1.1\r\nhost: 127.0.0.1:{}\r\n\r\n", origin.port).repeat(2)]);
+}
+
+/// `a/../b` and `b` are different keys of a bucket.
+#[tokio::test]
+async fn a_path_is_sent_as_it_is() {
+    let (origin, received) = serve(OK, 1).await;
+    let path = "/bucket/a/../%2E/.//b";
+    Client::new(Server::tcp(&origin, None), LIMITS).send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    assert!(received.lock()[0].starts_with(&format!("GET {path} HTTP/1.1\r\n")));
+}
+
+#[tokio::test]
+async fn a_proxy_that_refuses_is_not_bypassed() {
+    let (origin, reached) = serve(OK, 1).await;
+    let (address, asked) = serve("HTTP/1.1 403 Forbidden\r\n\r\n", 1).await;
+    let proxy = Proxy { origin: address, authorization: Some(HeaderValue::from_static("Basic bWU6cA==")) };
+    let error = get(&Client::new(Server::tcp_through(&origin, None, Some(proxy)), LIMITS)).await.unwrap_err();
+    assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("NO_PROXY"), "{error}");
+    let head = asked.lock().concat();
+    assert!(head.starts_with(&format!("CONNECT 127.0.0.1:{} ", origin.port)) && head.contains("Basic bWU6cA=="), "{head}");
+    assert!(reached.lock().is_empty());
 }
 
 #[tokio::test]

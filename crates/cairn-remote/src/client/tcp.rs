@@ -34,7 +34,7 @@ fn parse_proxy(url: &str) -> Option<Proxy> {
     let (user, address) = rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
     let origin = Origin::of(&format!("{}://{address}", scheme.to_ascii_lowercase()).parse().ok()?).ok()?;
     let user = user.map(percent::decode_path).transpose().ok()?;
-    let authorization = user.map(|user| format!("Basic {}", base64::encode(user.as_bytes())));
+    let authorization = user.map(|user| format!("Basic {}", base64::encode(user.as_bytes())).parse()).transpose().ok()?;
     (!origin.is_https).then_some(Proxy { origin, authorization })
 }
 
@@ -66,7 +66,7 @@ mod tests {
         }
         assert!(is_exempt(&origin("https://10.1.2.3:9000"), "localhost,10.0.0.0/8"));
         let proxy = parse_proxy("HTTP://me:p%40ss@proxy.example:3128/").unwrap();
-        assert_eq!((proxy.origin.port, proxy.authorization.as_deref()), (3128, Some("Basic bWU6cEBzcw==")));
+        assert_eq!((proxy.origin.port, proxy.authorization.unwrap().to_str().unwrap()), (3128, "Basic bWU6cEBzcw=="));
         assert_eq!(parse_proxy("proxy.example:3128").unwrap().origin.host, "proxy.example");
         assert!(parse_proxy("socks5://proxy.example").is_none());
     }
