@@ -1,7 +1,7 @@
 //! Readers for text, secret and PEM files, as editors and shells on any platform save them.
 //!
-//! Every reader drops a byte order mark, decodes UTF-16 (which Windows PowerShell writes by default) and converts line endings to
-//! LF. Buffers are zeroed when they are dropped, and no error quotes the content.
+//! Every reader takes UTF-8, or UTF-16 with a byte order mark (which Windows PowerShell writes by default), and converts line
+//! endings to LF. Buffers are zeroed when they are dropped, and no error quotes the content.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -42,7 +42,7 @@ pub enum Cause {
     #[error("is larger than {}", format_size(*.0))]
     TooLarge(u64),
     /// It is binary, or in a legacy encoding.
-    #[error("is not UTF-8 or UTF-16 text; save it as UTF-8")]
+    #[error("is neither UTF-8 text nor UTF-16 with a byte order mark; save it as UTF-8")]
     Encoding,
     /// It holds only white space.
     #[error("is empty")]
@@ -128,8 +128,7 @@ pub fn values(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// blocks may be in any encoding.
 pub fn read_pem(path: &Path) -> Result<Zeroizing<String>, FileError> {
     with_path(path, || {
-        let bytes = read_bounded(File::open(path)?, PEM_BYTES_MAX)?;
-        let text = decode(&bytes).unwrap_or_else(|_| Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned()));
+        let (text, _) = decode_lossy(&read_bounded(File::open(path)?, PEM_BYTES_MAX)?)?;
         let mut pem = Zeroizing::new(String::with_capacity(text.len() + 1));
         for line in text.lines() {
             pem.push_str(line.trim_matches(|c: char| c.is_whitespace() || c == BYTE_ORDER_MARK));
@@ -154,35 +153,28 @@ fn read_bounded(file: File, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Cause>
     Ok(bytes)
 }
 
-/// Decodes UTF-8 or UTF-16. Without a byte order mark, UTF-16 is recognized by the zero byte of its first character.
+/// Decodes UTF-8, or UTF-16 with a byte order mark.
 pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, Cause> {
-    let code_unit: Option<fn([u8; 2]) -> u16> = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let mut decoded = Zeroizing::new(String::with_capacity(2 * bytes.len()));
-    if let Some(code_unit) = code_unit {
-        let (pairs, []) = bytes.as_chunks::<2>() else { return Err(Cause::Encoding) };
-        for character in char::decode_utf16(pairs.iter().copied().map(code_unit)) {
-            match character {
-                Ok('\0') | Err(_) => return Err(Cause::Encoding),
-                Ok(character) => decoded.push(character),
-            }
-        }
-    } else {
-        decoded.push_str(str::from_utf8(bytes).map_err(|_| Cause::Encoding)?);
-    }
+    let (text, is_malformed) = decode_lossy(bytes)?;
+    if is_malformed { Err(Cause::Encoding) } else { Ok(text) }
+}
+
+/// Also returns whether it has replaced malformed bytes.
+fn decode_lossy(bytes: &[u8]) -> Result<(Zeroizing<String>, bool), Cause> {
+    let (decoded, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let decoded = Zeroizing::new(decoded.into_owned());
     let mut text = Zeroizing::new(String::with_capacity(decoded.len()));
     let mut characters = decoded.trim_start_matches(BYTE_ORDER_MARK).chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             '\r' if characters.peek() == Some(&'\n') => {}
             '\r' => text.push('\n'),
+            // No text has this character, but UTF-16 without its mark would pass for UTF-8 that is full of it.
+            '\0' => return Err(Cause::Encoding),
             other => text.push(other),
         }
     }
-    Ok(text)
+    Ok((text, is_malformed))
 }
 
 /// Only the reader and root may have access. A file that root owns may be group-readable for another reader, because Kubernetes

@@ -14,13 +14,12 @@ fn file_with(content: impl AsRef<[u8]>) -> NamedTempFile {
 /// `text` in every supported encoding and with every line ending.
 fn encodings(text: &str) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
-    for mark in ["", "\u{feff}"] {
-        for ending in ["\n", "\r\n", "\r"] {
-            let text = format!("{mark}{}", text.replace('\n', ending));
-            all.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-            all.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
-            all.push(text.into_bytes());
-        }
+    for ending in ["\n", "\r\n", "\r"] {
+        let plain = text.replace('\n', ending);
+        let marked = format!("\u{feff}{plain}");
+        all.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
+        all.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
+        all.extend([plain.into_bytes(), marked.into_bytes()]);
     }
     all
 }
@@ -67,7 +66,7 @@ fn errors_name_the_file_and_the_cause_but_not_the_content() {
     std::fs::set_permissions(&public, std::fs::Permissions::from_mode(0o644)).unwrap();
     fails(public.path(), Kind::Regular, "(its mode is 0644); run chmod 600");
     fails(file_with("x".repeat((64 << 10) + 1)).path(), Kind::Regular, "larger than 64KiB");
-    for content in [&b"s3cr3t\xff"[..], b"\xff\xfea", b"\xff\xfe\x00\xd8", b"\xff\xfe\0\0a\0\0\0"] {
+    for content in [&b"s3cr3t\xff"[..], b"a\0b\0", b"\0a\0b", b"\xff\xfea", b"\xff\xfe\x00\xd8", b"\xff\xfe\0\0a\0\0\0"] {
         fails(file_with(content).path(), Kind::Regular, "save it as UTF-8");
     }
     let directory = tempfile::tempdir().unwrap();
