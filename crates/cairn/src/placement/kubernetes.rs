@@ -6,23 +6,18 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use cairn_config::file::read_text;
-use cairn_http::{Client, Limits, Origin, Server};
+use cairn_config::file::{read_pem, read_text};
 use clap::Args;
-use http::header::AUTHORIZATION;
-use http::{HeaderValue, Request, StatusCode};
-use serde::Deserialize;
-use tokio_rustls::rustls::ClientConfig;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use kube::api::ListParams;
+use kube::{Api, Client, Config};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use crate::cli::ServeOptions;
 use crate::cloudnativepg::{SERVICE_ACCOUNT, api_server_of_pod};
 
-/// The caller has a shorter timeout.
-const LIMITS: Limits = Limits::new(Duration::from_secs(30), 16 << 20);
 const TOKEN_BYTES_MAX: u64 = 64 << 10;
 
 /// The namespace of the store's pods, declared as [`crate::cli`] describes.
@@ -71,81 +66,44 @@ impl Namespace {
         Some(Self { options: options.kubernetes.clone(), api_server })
     }
 
-    /// The pods that a Service selects.
+    /// The pods that a Service selects. The caller sets the timeout.
     pub async fn pods(&self) -> Result<Pods, String> {
         let namespace = self.options.namespace.as_deref().ok_or("kubernetes.namespace is not set")?;
         let api_server =
             self.api_server.as_deref().ok_or("kubernetes.namespace is set, but this process does not run in a pod")?;
-        let origin = api_server.trim().parse().ok().and_then(|uri| Origin::of(&uri).ok());
-        let origin = origin.ok_or("the API server's URL is invalid")?;
-        let mut request = Request::get(format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices"));
-        let mut tls = None;
-        if origin.is_https {
-            // Read the token for each request, because the kubelet rotates it.
-            let directory = self.options.credentials.clone();
-            let reading = tokio::task::spawn_blocking(move || credentials(&directory));
-            let (config, authorization) = reading.await.map_err(|error| error.to_string())??;
-            tls = Some(Arc::new(config));
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
-        let client = Client::new(Server::tcp(&origin, tls), LIMITS);
-        let response = client.send(request).await.map_err(|error| format!("the Kubernetes API server: {error}"))?;
-        match response.status() {
-            StatusCode::OK => parse(response.body()).map_err(|error| format!("cannot parse the EndpointSlices: {error}")),
-            StatusCode::FORBIDDEN => {
+        let url = api_server.trim().parse().map_err(|_| "the API server's URL is invalid")?;
+        let directory = self.options.credentials.clone();
+        let client = tokio::task::spawn_blocking(move || client(url, &directory)).await.map_err(|error| error.to_string())??;
+        match Api::<EndpointSlice>::namespaced(client, namespace).list(&ListParams::default()).await {
+            Ok(slices) => Ok(pods_of(slices.items)),
+            Err(kube::Error::Api(status)) if status.code == 403 => {
                 Err(format!("the gateway's service account needs the verb `list` on the EndpointSlices in {namespace}"))
             }
-            other => Err(format!("the Kubernetes API server returned {other}")),
+            Err(error) => Err(format!("the Kubernetes API server: {error}")),
         }
     }
 }
 
-fn credentials(directory: &Path) -> Result<(ClientConfig, HeaderValue), String> {
-    let ca = directory.join("ca.crt");
-    let file = directory.join("token");
-    let config = cairn_config::tls::client_config(Some(&ca), None).map_err(|error| error.to_string())?;
-    let token = read_text(&file, TOKEN_BYTES_MAX).map_err(|error| error.to_string())?;
-    let value = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
-    let mut value = value.map_err(|_| format!("{} must hold a token on one line", file.display()))?;
-    value.set_sensitive(true);
-    Ok((config, value))
+/// A client that trusts only the CA in `directory`, and sends its token only over TLS. Each query has a new client, because the
+/// kubelet rotates the token.
+fn client(url: http::Uri, directory: &Path) -> Result<Client, String> {
+    let mut config = Config::new(url);
+    config.default_retry = false;
+    let roots = config.root_cert.insert(Vec::new());
+    if config.cluster_url.scheme_str() == Some("https") {
+        let ca = directory.join("ca.crt");
+        let pem = read_pem(&ca).map_err(|error| error.to_string())?;
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+            roots.push(certificate.map_err(|error| format!("{}: {error}", ca.display()))?.to_vec());
+        }
+        let token = read_text(&directory.join("token"), TOKEN_BYTES_MAX).map_err(|error| error.to_string())?;
+        config.auth_info.token = Some(token.trim().into());
+    }
+    Client::try_from(config).map_err(|error| error.to_string())
 }
 
-#[derive(Deserialize)]
-struct SliceList {
-    items: Vec<Slice>,
-}
-
-#[derive(Deserialize)]
-struct Slice {
-    /// Null for a Service without pods.
-    endpoints: Option<Vec<Endpoint>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Endpoint {
-    addresses: Vec<String>,
-    conditions: Option<Conditions>,
-    target_ref: Option<Target>,
-    node_name: Option<String>,
-    zone: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Conditions {
-    terminating: Option<bool>,
-}
-
-#[derive(Deserialize)]
-struct Target {
-    name: Option<String>,
-}
-
-fn parse(body: &[u8]) -> serde_json::Result<Pods> {
-    let list: SliceList = serde_json::from_slice(body)?;
-    let mut endpoints: Vec<Endpoint> = list.items.into_iter().filter_map(|slice| slice.endpoints).flatten().collect();
+fn pods_of(slices: Vec<EndpointSlice>) -> Pods {
+    let mut endpoints: Vec<Endpoint> = slices.into_iter().flat_map(|slice| slice.endpoints).collect();
     // The last entry of an address wins below, so sort the best entries last: pods that are not terminating, and among those the
     // entries with a zone. A new pod can have the address of a terminating one, and a slice that has not changed since its node
     // was labelled lacks the zone.
@@ -161,7 +119,7 @@ fn parse(body: &[u8]) -> serde_json::Result<Pods> {
             pods.insert(ip, Pod { name: name.clone(), node: node.clone(), zone: zone.clone() });
         }
     }
-    Ok(pods)
+    pods
 }
 
 #[cfg(test)]
@@ -170,13 +128,12 @@ mod tests {
 
     #[test]
     fn an_address_belongs_to_the_running_pod() {
-        let list = br#"{"items": [{"endpoints": null}, {"endpoints": [
+        let list = br#"[{"endpoints": null}, {"endpoints": [
             {"addresses": ["10.0.0.1"], "conditions": {}, "nodeName": "new", "zone": "x", "targetRef": {"name": "pod"}},
             {"addresses": ["10.0.0.1"], "conditions": {}, "nodeName": "new"},
             {"addresses": ["10.0.0.1"], "conditions": {"terminating": true}, "nodeName": "old", "zone": "y"},
-            {"addresses": ["10.0.0.2"]}]}]}"#;
+            {"addresses": ["10.0.0.2"]}]}]"#;
         let pod = Pod { name: Some("pod".to_owned()), node: "new".to_owned(), zone: Some("x".to_owned()) };
-        assert_eq!(parse(list).unwrap(), Pods::from([(IpAddr::from([10, 0, 0, 1]), pod)]));
-        assert!(parse(br#"{"kind": "Status"}"#).is_err());
+        assert_eq!(pods_of(serde_json::from_slice(list).unwrap()), Pods::from([(IpAddr::from([10, 0, 0, 1]), pod)]));
     }
 }
