@@ -83,9 +83,8 @@ pub struct Audit {
     pub bucket: Option<AuditedBucket>,
     /// The objects checked, including noncurrent versions.
     pub objects: AuditedObjects,
-    /// The comparison of their bytes with their checksums and ETags. Absent if a release up to 0.6.0 has started the audit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub contents: Option<AuditedContents>,
+    /// The comparison of their bytes with their checksums and ETags.
+    pub contents: AuditedContents,
     /// The number of referenced chunks.
     pub chunks: u64,
     /// Referenced chunks with no intact copy in any reachable zone. Any value above 0 needs an administrator.

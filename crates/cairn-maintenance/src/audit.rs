@@ -143,8 +143,8 @@ pub struct AuditReport {
     pub bucket: Option<AuditedBucket>,
     /// The findings about objects.
     pub objects: ObjectFindings,
-    /// The findings about their contents. `None` in an audit that release 0.6.0 has started.
-    pub contents: Option<ContentFindings>,
+    /// The findings about their contents.
+    pub contents: ContentFindings,
     /// The findings about chunks and their copies.
     pub copies: AuditFindings,
     /// The first problems that were found.
@@ -159,10 +159,7 @@ impl AuditReport {
     /// Whether the audit finished and found every object that it covers intact in all three zones.
     #[must_use]
     pub fn is_intact(&self) -> bool {
-        self.end == Some(RunEnd::Done)
-            && self.objects.broken == 0
-            && self.copies.is_whole()
-            && self.contents.as_ref().is_none_or(ContentFindings::is_whole)
+        self.end == Some(RunEnd::Done) && self.objects.broken == 0 && self.copies.is_whole() && self.contents.is_whole()
     }
 
     /// Whether it also covers the whole store.

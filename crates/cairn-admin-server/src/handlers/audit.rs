@@ -106,7 +106,7 @@ async fn unreachable_findings(services: &Services) -> Vec<String> {
 
 pub async fn get(admin: &Admin, services: &Services) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin data-audit start`");
-    let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
+    let names: Vec<String> = admin.config.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
     let (mut reports, unavailable) = reports(services).await?;
     // Keep only the reports of the latest audit, which all have the same start time. A database has no such report if it was
     // added later, or if the audit failed to start in it.

@@ -64,8 +64,6 @@ pub const REPAIR_PACE: Kind = Kind::new("repair-pace-1", 1, Discard, Retry(4));
 pub const SWEEPS: Kind = Kind::new("sweeps-1", 1, Discard, Yield);
 /// The scrub's cursors and claims.
 pub const SCRUB: Kind = Kind::new("scrub-2", 2, Discard, Yield);
-/// The scrub's position in release 0.2.0: a blob's session and counter, and the scan's last session, in decimal.
-pub const SCRUB_BOOKMARK: Note<Bytes> = Kind::new("scrub-1", 1, Discard, Yield).bytes();
 /// Its entries are the index of blobs by volume (B8), and its text is the index job's progress.
 pub const VOLUME_INDEX: Kind = Kind::new("volumes-1", 1, Discard, Yield);
 

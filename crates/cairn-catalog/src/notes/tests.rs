@@ -50,7 +50,6 @@ fn the_names_are_stable() {
         (SWEEPS, "sweeps-1"),
         (REPAIR_PACE, "repair-pace-1"),
         (SCRUB, "scrub-2"),
-        (SCRUB_BOOKMARK.kind, "scrub-1"),
         (VOLUME_INDEX, "volumes-1"),
         (CONVERSIONS.kind, "conversions"),
         (SHARED_DISKS, "shared-disks"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cairn_catalog::CatalogResult;
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round, RunEnd, catch_panic};
-use cairn_replica::audit::{Audit, AuditConfig, Loss};
+use cairn_replica::audit::{Audit, AuditConfig};
 use cairn_types::{CatalogTime, ZoneIndex};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -76,8 +76,6 @@ struct Share {
     /// Each part's own `Audit` is derived from this one, which has the rate limit of all parts.
     reader: Arc<Audit>,
     shared_bodies: SharedBodies,
-    /// Whether the audit compares contents. An audit that release 0.6.0 has started does not.
-    compares: bool,
     /// The task in progress, with the work that follows its last part.
     current: Option<(u64, Work)>,
     /// The parts that are not saved yet, oldest first.
@@ -133,7 +131,7 @@ impl Claims<'_> {
 impl Auditor {
     /// Empties this gateway's chunk cache after any gateway has replaced a wrong copy.
     fn forget_wrong_frames(&mut self, run: &Run) {
-        let replaced = ReplacedCopies { run: run.id, count: run.contents().map_or(0, |contents| contents.replaced) };
+        let replaced = ReplacedCopies { run: run.id, count: run.contents().replaced };
         if replaced.count > 0 && self.replaced != Some(replaced) {
             self.replaced = Some(replaced);
             self.audits.storage.replicator().clear_chunk_cache();
@@ -202,7 +200,6 @@ impl Share {
             config,
             reader,
             shared_bodies: SharedBodies::default(),
-            compares: run.contents().is_some(),
             current: None,
             parts: VecDeque::new(),
             failures: 0,
@@ -358,7 +355,7 @@ impl Share {
     }
 
     async fn do_part(&mut self, audits: &Audits, run: &Run, now: CatalogTime, task: u64, work: Work) -> Result<(), JobError> {
-        let needs_losses = matches!(work, Work::Contents(_) | Work::Differing(_) | Work::Naming(_));
+        let needs_losses = matches!(work, Work::Contents(_) | Work::Differing(_));
         let lost = if needs_losses { audits.notes().lost(self.run).await? } else { LostChunks::new() };
         if needs_losses && lost.is_empty() && run.has_lost_chunks() {
             return Err("the catalog's list of lost chunks cannot be read".into());
@@ -374,7 +371,6 @@ impl Share {
             Work::BucketCopies(range) => data.run(range, deadline).await?.map(Work::BucketCopies),
             Work::Contents(range) => data.run(range, deadline).await?.map(Work::Contents),
             Work::Differing(from) => data.recheck_differing(from, deadline).await?.map(Work::Differing),
-            Work::Naming(position) => scan.run(position, deadline).await?.map(Work::Naming),
         };
         let replaced = data.comparer.replaced.into_inner();
         let mut scanned = scan.findings.into_inner();
@@ -393,9 +389,7 @@ impl Share {
         }
         let id = self.run;
         let notes = audits.notes();
-        let mut lost = audit.lost_chunks();
-        lost.retain(|_, loss| self.compares || *loss != Loss::Differing);
-        let has_overflowed = !notes.add_lost(id, &lost).await?;
+        let has_overflowed = !notes.add_lost(id, &audit.lost_chunks()).await?;
         let contents = ContentFindings { has_overflowed, ..scanned.contents };
         notes.add_damaged(id, &scanned.damaged).await?;
         let outcome = PartOutcome {

@@ -152,7 +152,7 @@ mod tests {
             r#""work":{"Objects":{"after":6,"within":[7,"key","null"]}},"claim":{"worker":8,"until_ms":9,"#,
             r#""is_settling":false}},{"id":2,"work":{"Copies":{"after":null,"last":{"session":3,"counter":4}}},"#,
             r#""claim":null},{"id":3,"work":{"Zone":{"zone":1,"from":[2,[0,255]],"copies":3,"bytes":4}},"claim":null},"#,
-            r#"{"id":4,"work":{"Naming":{"after":null,"within":null}},"claim":null}],"task_count":4,"has_named":true,"#,
+            r#"{"id":4,"work":WORK,"claim":null}],"task_count":4,COMPARING,"#,
             r#""objects":{"buckets":1,"versions":2,"bytes":3,"broken":4,"damaged":5},"object_problems":[{"zone":null,"#,
             r#""words":"what"}],"copies":{"blobs":1,"chunks":2,"without_copy":3,"zones":[{"good":1,"good_bytes":2,"#,
             r#""absent":3,"damaged":4,"replaced":5,"unread":6,"listed":7,"listed_bytes":8,"waiting":9,"waiting_bytes":10,"#,
@@ -162,7 +162,6 @@ mod tests {
             r#""waiting":9,"waiting_bytes":10,"left_over":11,"left_over_bytes":12}],"awaits_review":false,"#,
             r#""wrong":[{"zone":2,"words":"what"}]}}"#
         );
-        cairn_testkit::notes::assert_stable(|| RUN, "audit-1", text).await;
         let comparing = concat!(
             r#""comparing":{"stage":"Contents","findings":{"verified":1,"wrong":{"7":2},"customer_key":3,"key_unavailable":4,"#,
             r#""no_digest":5,"unreadable":6,"replaced":7,"differing":8,"has_overflowed":false},"earlier":{"8":1}}"#
@@ -171,10 +170,10 @@ mod tests {
             r#"{"Contents":{"position":{"after":6,"within":[7,"key",""]},"last":[7,"last"],"#,
             r#""unfinished":{"sequence":1,"ordinal":2,"finding":"Wrong"}}}"#
         );
-        let text = text
-            .replace(r#""has_named":true"#, comparing)
-            .replace(r#"{"Naming":{"after":null,"within":null}}"#, work)
-            .replace(r#""nanos":5}},"generation""#, r#""nanos":5},"bucket":{"id":7,"tenant":"t","name":"b"}},"generation""#);
+        let text = text.replace("COMPARING", comparing).replace("WORK", work);
+        cairn_testkit::notes::assert_stable(|| RUN, "audit-1", &text).await;
+        let text =
+            text.replace(r#""nanos":5}},"generation""#, r#""nanos":5},"bucket":{"id":7,"tenant":"t","name":"b"}},"generation""#);
         cairn_testkit::notes::assert_stable(|| RUN, "audit-1", &text).await;
         let text = r#"[1,[[2,3,4,"Unreachable"],[2,3,5,"Corrupt"],[2,3,6,"Differing"]]]"#;
         cairn_testkit::notes::assert_stable(|| LOST, "audit-1 lost", text).await;

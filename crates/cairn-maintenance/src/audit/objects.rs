@@ -1,5 +1,4 @@
-//! The audit's scan of all versions. It checks their records. In an audit that release 0.6.0 has started, it also
-//! names those that need a lost chunk.
+//! The audit's scan of all versions. It checks their records.
 
 use std::collections::BTreeMap;
 
@@ -88,8 +87,7 @@ pub(super) struct VersionScan<'a> {
     pub config: &'a AuditConfig,
     /// The only bucket to scan.
     pub only: Option<BucketId>,
-    /// Empty in the first scan, in which [`VersionScan::run`] checks and counts the versions. A second scan has the lost chunks
-    /// here, and finds the versions that need them.
+    /// The lost chunks, for the comparison of contents. [`VersionScan::run`] does not need them.
     pub lost: &'a LostChunks,
     pub findings: Mutex<Scanned>,
 }
@@ -110,11 +108,8 @@ impl VersionScan<'_> {
         }
     }
 
-    /// Records a version whose records do not account for its data. The second scan does not count it again.
+    /// Records a version whose records do not account for its data.
     fn broken(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
-        if !self.lost.is_empty() {
-            return;
-        }
         self.findings.lock().counts.broken += 1;
         self.describe(format!("object {}/{}: {problem}", bucket.name, listed.key));
         self.report_corrupt(bucket, listed, problem);
@@ -182,7 +177,7 @@ impl VersionScan<'_> {
         deadline: Instant,
     ) -> CatalogResult<bool> {
         let is_bucket_start = position.in_bucket(id).is_none();
-        if is_bucket_start && self.lost.is_empty() {
+        if is_bucket_start {
             self.findings.lock().counts.buckets += 1;
         }
         loop {
@@ -271,15 +266,11 @@ impl VersionScan<'_> {
         // `Self::manifest` checks the encrypted length of each part itself, and returns the plaintext length.
         let has_manifest = matches!(found.content, Some(FoundContent::Manifest(..)));
         let expected = if is_plaintext || has_manifest { length } else { encrypted_length(length) };
-        let mut loss = None;
         let stored_bytes = match found.content {
             None => Ok(0),
             Some(FoundContent::Inline(bytes)) => Ok(bytes.len() as u64),
-            Some(FoundContent::Extents(extents)) => {
-                loss = worst_loss(&extents, &extents.blobs, self.lost);
-                stored_bytes(&extents, &extents.blobs)
-            }
-            Some(FoundContent::Manifest(manifest, _)) => match self.manifest(manifest, &mut loss, manifests).await {
+            Some(FoundContent::Extents(extents)) => stored_bytes(&extents, &extents.blobs),
+            Some(FoundContent::Manifest(manifest, _)) => match self.manifest(manifest, manifests).await {
                 Ok(stored_bytes) => stored_bytes,
                 // The manifest's last version was deleted meanwhile.
                 Err(CatalogError::NoSuchVersion) => return Ok(()),
@@ -287,19 +278,13 @@ impl VersionScan<'_> {
                 Err(error) => return Err(error),
             },
         };
-        // The scan for the owners of lost chunks reads the versions a second time.
-        let is_first_scan = self.lost.is_empty();
-        if is_first_scan {
+        {
             let objects = &mut self.findings.lock().counts;
             objects.versions += 1;
             objects.bytes += length;
         }
         match stored_bytes {
-            Ok(stored_bytes) if stored_bytes == expected => {
-                if let Some(loss) = loss {
-                    self.report_corrupt(record, listed, problem_of(loss).to_owned());
-                }
-            }
+            Ok(stored_bytes) if stored_bytes == expected => {}
             Ok(stored_bytes) => {
                 self.broken(record, listed, format!("only {stored_bytes} of its {expected} bytes are stored"));
             }
@@ -308,13 +293,8 @@ impl VersionScan<'_> {
         Ok(())
     }
 
-    /// The number of stored bytes in a manifest's parts, or the first problem. `loss` receives the parts' worst loss.
-    async fn manifest(
-        &self,
-        manifest: ManifestId,
-        loss: &mut Option<Loss>,
-        permits: &Semaphore,
-    ) -> CatalogResult<Result<u64, String>> {
+    /// The number of stored bytes in a manifest's parts, or the first problem.
+    async fn manifest(&self, manifest: ManifestId, permits: &Semaphore) -> CatalogResult<Result<u64, String>> {
         let _permit = permits.acquire().await;
         let mut bytes = 0;
         let mut ordinal = 0;
@@ -325,7 +305,6 @@ impl VersionScan<'_> {
                 .await?;
             for part in &page.parts {
                 ordinal = part.span.ordinal.saturating_add(1);
-                *loss = worst_loss(&part.content, &page.blobs, self.lost).max(*loss);
                 let expected = if part.salt.is_some() { encrypted_length(part.span.length) } else { part.span.length };
                 match stored_bytes(&part.content, &page.blobs) {
                     Ok(stored_bytes) if stored_bytes == expected => bytes += part.span.length,

@@ -37,8 +37,6 @@ pub(super) enum Work {
     Contents(Versions),
     /// Counts the chunks whose copies still differ, from this position in the list of lost chunks.
     Differing(usize),
-    /// Finds the versions that need a lost chunk, in an audit that release 0.6.0 has started.
-    Naming(AuditPosition),
 }
 
 impl Work {
@@ -55,7 +53,7 @@ enum Stage {
     Differing,
 }
 
-/// The state of the comparison of contents. An audit that release 0.6.0 has started has none.
+/// The state of the comparison of contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Comparing {
     stage: Stage,
@@ -108,13 +106,7 @@ pub(super) struct Run {
     tasks: Vec<Task>,
     /// The number of tasks that were ever created.
     task_count: u64,
-    /// Whether [`Work::Naming`] has begun. Only an audit that release 0.6.0 has started has this field. That release cannot
-    /// decode an audit without it, and so ignores newer audits (U1). Otherwise it would skip their comparisons, and report a
-    /// healthy store in spite of wrong versions, or after an audit of one bucket.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    has_named: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    comparing: Option<Comparing>,
+    comparing: Comparing,
     pub objects: ObjectFindings,
     object_problems: Vec<Problem>,
     copies: AuditFindings,
@@ -138,8 +130,7 @@ impl Run {
             end: None,
             tasks: Vec::new(),
             task_count: 0,
-            has_named: None,
-            comparing: Some(Comparing { stage: Stage::Copies, findings: ContentFindings::default(), earlier }),
+            comparing: Comparing { stage: Stage::Copies, findings: ContentFindings::default(), earlier },
             objects: ObjectFindings::default(),
             object_problems: Vec::new(),
             copies: AuditFindings::default(),
@@ -175,25 +166,20 @@ impl Run {
         Now { catalog: CatalogTime(self.started_ms), wall: WallTime(self.date_ms) }
     }
 
-    /// `None` in an audit that release 0.6.0 has started.
-    pub fn contents(&self) -> Option<&ContentFindings> {
-        self.comparing.as_ref().map(|comparing| &comparing.findings)
+    pub fn contents(&self) -> &ContentFindings {
+        &self.comparing.findings
     }
 
     /// The wrong versions that this audit and the earlier ones have found, and that no later audit has cleared.
     pub fn wrong_versions(&self) -> WrongVersions {
-        let united = |comparing: &Comparing| comparing.earlier.clone().united(&comparing.findings.wrong);
-        self.comparing.as_ref().map_or_default(united)
+        self.comparing.earlier.clone().united(&self.contents().wrong)
     }
 
     /// Moves to the next stage, and returns its work. `None` at the end of the audit.
     fn next_stage(&mut self) -> Option<Work> {
         let first = self.first_position();
         let only = self.only();
-        let Some(comparing) = &mut self.comparing else {
-            let has_named = self.has_named.replace(true) == Some(true);
-            return if self.has_lost_chunks() && !has_named { Some(Work::Naming(first)) } else { None };
-        };
+        let comparing = &mut self.comparing;
         match comparing.stage {
             Stage::Copies => {
                 comparing.stage = Stage::Contents;
@@ -300,9 +286,7 @@ impl Run {
         self.object_problems.extend_from_slice(&outcome.object_problems);
         self.object_problems.truncate(WRONG_MAX);
         self.copies.add(&outcome.copies);
-        if let Some(comparing) = &mut self.comparing {
-            comparing.findings.add(&outcome.contents);
-        }
+        self.comparing.findings.add(&outcome.contents);
         if self.tasks.is_empty() {
             match self.next_stage() {
                 Some(work) => self.insert(0, work),
@@ -318,10 +302,9 @@ impl Run {
             Work::Objects(_) => AuditStep::Objects,
             Work::Copies(_) | Work::BucketCopies(_) => AuditStep::Copies,
             Work::Zone(_) => AuditStep::Zones,
-            Work::Contents(_) | Work::Differing(_) | Work::Naming(_) => AuditStep::SecondLook,
+            Work::Contents(_) | Work::Differing(_) => AuditStep::SecondLook,
         };
-        let contents = self.contents().cloned();
-        let has_overflowed = contents.as_ref().is_some_and(|contents| contents.has_overflowed);
+        let contents = self.comparing.findings;
         AuditReport {
             step: self.tasks.iter().map(step).min().unwrap_or(AuditStep::SecondLook),
             started: WallTime(self.date_ms),
@@ -329,7 +312,7 @@ impl Run {
             end: self.end.map(|(end, _)| end),
             objects: self.objects,
             wrong: self.object_problems.into_iter().chain(self.copies.wrong.iter().cloned()).collect(),
-            is_truncated: has_overflowed
+            is_truncated: contents.has_overflowed
                 || self.objects.damaged > damaged.len() as u64
                 || self.copies.without_copy > LOST_CHUNKS_MAX as u64,
             bucket: self.options.bucket,

@@ -28,7 +28,7 @@ use crate::site::{LENGTH, Site, checksum, digests, named, options, wait_for_end}
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 fn contents(report: &AuditReport) -> &ContentFindings {
-    report.contents.as_ref().unwrap()
+    &report.contents
 }
 
 fn only(bucket: &Bucket) -> AuditOptions {
@@ -340,9 +340,9 @@ async fn an_additional_database_is_audited_with_the_keys_of_the_first() {
     }
 }
 
-/// U1.
+/// Release 0.6.0 has stored its audits without the comparison of contents.
 #[tokio::test(start_paused = true)]
-async fn an_audit_of_the_previous_release_continues_and_claims_no_comparison() {
+async fn an_audit_without_comparisons_is_discarded_and_the_next_one_runs() {
     let site = Site::new().await;
     site.put("object", &sample(LENGTH, 1)).await;
     site.falsify(&*site.last_blob().await, &[(0, ZoneIndex(2))]).await;
@@ -354,10 +354,13 @@ async fn an_audit_of_the_previous_release_continues_and_claims_no_comparison() {
     let mut saved = saved.unwrap();
     let fields = saved.as_object_mut().unwrap();
     fields.remove("comparing").unwrap();
-    assert_eq!(fields.insert("has_named".to_owned(), json!(false)), None, "release 0.6.0 must not decode a new audit");
+    fields.insert("has_named".to_owned(), json!(false));
     assert!(AUDIT.json::<Value>().save(catalog, revision, &saved).await.unwrap());
 
     site.store().jobs().set_paused(Author::TEST, "audit", false).await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    assert!(site.audits.report().await.unwrap().is_none());
+    assert!(site.audits.start(options(), WallTime(0)).await.unwrap());
     let report = wait_for_end(&site.audits).await;
-    assert_eq!((report.is_whole(), report.copies.chunks, report.contents), (true, 1, None));
+    assert_eq!((report.copies.chunks, report.contents.replaced), (1, 1));
 }

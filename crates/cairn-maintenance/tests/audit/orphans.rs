@@ -52,7 +52,7 @@ async fn wrong_copies_after_a_sweep(without: Option<Rule>) -> u64 {
     disable_rule(None);
     let report = site.audit().await;
     assert!(report.is_whole() && site.world.get("object").await.unwrap() == bytes, "{report:?}");
-    report.contents.unwrap().replaced
+    report.contents.replaced
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,6 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::notes::SCRUB_BOOKMARK;
 use cairn_jobs::{Context, Counter, Job, RateLimiter, RateUnit, Registration, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::ids::ZONE_COUNT;
@@ -238,12 +237,7 @@ impl Scrub {
                 return Ok(false);
             }
             let last_session = catalog.newest_session().await?;
-            let scan = plan.scan.insert(ScrubScan::new(now, last_session, stored_bytes));
-            if revision == 0 {
-                // No plan was ever saved, so release 0.2.0 may have left the position of its scan.
-                let (_, bookmark) = SCRUB_BOOKMARK.load(catalog.notes()).await?;
-                scan.resume(&bookmark.unwrap_or_default());
-            }
+            plan.scan = Some(ScrubScan::new(now, last_session, stored_bytes));
         }
         let Some(scan) = &mut plan.scan else { return Ok(false) };
         // Match the finished claim by its zones and range, not by its session. If this gateway has rotated its session, another

@@ -1,6 +1,5 @@
 //! Tests that repair costs what was lost, and that gateways share repair and the scrub (ADR 41).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -293,16 +292,4 @@ async fn the_scrub_keeps_its_period_unless_its_rate_is_fixed() {
     assert_eq!(estimated_days(terabytes(1), None).await, 3, "a small store is read at the minimum rate");
     assert_eq!((estimated_days(terabytes(150), None).await, estimated_days(terabytes(10_000), None).await), (24, 24));
     assert_eq!(estimated_days(terabytes(150), Some(16 << 20)).await, 311);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_scrub_continues_the_scan_of_the_previous_release() {
-    let fixture = Fixture::filled(10, BYTES).await;
-    let ids: BTreeSet<_> = fixture.catalog.blobs().into_keys().collect();
-    let after = ids.iter().nth(6).unwrap();
-    let bookmark = format!("{0} {1} {0}", after.session.0, after.counter);
-    assert!(cairn_catalog::notes::SCRUB_BOOKMARK.save(fixture.port.notes(), 0, &bookmark.into()).await.unwrap());
-    let scrub = fixture.job(scrub::job, ScrubConfig::default());
-    while scrub.tick().await.unwrap() {}
-    assert_eq!((scrub.counts()[SCRUB_SCANS], scrub.counts()[COPIES_GOOD]), (1, 3 * 3));
 }

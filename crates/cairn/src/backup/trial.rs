@@ -102,7 +102,7 @@ async fn restore_and_audit(backup: &Backup, store: &Store, output: Output) -> Cl
     let findings = backup.restore(store, false, progress(output, backup, "Restoring the backup.")).await.map_err(failed)?;
     let report = audit(store, output).await?;
     let objects = report.objects;
-    let contents = report.contents.clone().unwrap_or_default();
+    let contents = &report.contents;
     let is_lacking = |version: &DamagedVersion| findings.lacking.iter().any(|object| is_same_version(object, version));
     let unexpected: Vec<&DamagedVersion> = report.damaged.iter().filter(|version| !is_lacking(version)).collect();
     let has_only_known_gaps = !findings.lacking.is_empty()

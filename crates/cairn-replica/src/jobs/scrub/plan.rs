@@ -70,15 +70,6 @@ impl ScrubScan {
         }
     }
 
-    /// Continues the scan whose position release 0.2.0 has saved in `bookmark`. Returns `None` if the bookmark has no position.
-    pub fn resume(&mut self, bookmark: &[u8]) -> Option<()> {
-        let mut numbers = std::str::from_utf8(bookmark).ok()?.split(' ').map_while(|number| number.parse().ok());
-        let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
-        self.last_session = SessionId(numbers.next()?);
-        self.cursors = [ClaimCursor::After(Some(after)); ZONE_COUNT];
-        Some(())
-    }
-
     /// Those of the zones whose cursors are furthest behind, and that position. `None` if all their copies are claimed.
     pub fn next(&self, among: ZoneSet) -> Option<(ZoneSet, Option<BlobId>)> {
         let cursor = among.iter().map(|zone| self.cursors[zone.get()]).min()?;
