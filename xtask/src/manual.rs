@@ -19,7 +19,7 @@ use crate::steps::Context;
 use crate::style::sources::Sources;
 use crate::workspace::Workspace;
 
-/// The pages and anchors that the programs and charts of any release name.
+/// The pages and anchors that the programs and charts of the releases since 0.2.0 name.
 const NAMED_PAGES: &str = "tests/fixtures/named-pages.txt";
 
 /// The text of each page, by its path from the root of the repository.

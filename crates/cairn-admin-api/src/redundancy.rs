@@ -17,14 +17,8 @@ crate::endpoint::endpoints! {
     GetWeakPoints -> WeakPoints, outage: Partial = get("/v1/weak-points");
 }
 
-/// The notice for an embedded zone whose copy of the catalog is corrupt. Newer clients read `hasCorruptCatalog`.
-///
-/// The text must not change: clients of 0.6.0 match on it, and gateways of 0.6.0 report the corruption only through it.
+/// The notice for an embedded zone whose copy of the catalog is corrupt.
 pub const CORRUPT_CATALOG_NOTICE: &str = "its copy of the catalog is corrupt";
-
-/// The start of the `Unavailable` error's message while a request's scan continues. The text must not change, because clients
-/// of 0.6.0 match on it. Newer clients read [`crate::FailureReason::StillCounting`].
-pub const STILL_COUNTING: &str = "the gateway is still counting";
 
 /// Some chunks of object data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

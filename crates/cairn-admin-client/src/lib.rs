@@ -5,7 +5,6 @@ pub mod commands;
 pub mod endpoint;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
-mod older_gateways;
 pub mod output;
 mod progress;
 mod render;
@@ -126,7 +125,7 @@ impl Client {
             return serde_json::from_slice(&body).map_err(|error| unexpected(&error));
         }
         match serde_json::from_slice(&body) {
-            Ok(failure) => Err(with_version(older_gateways::with_reason(failure), &head.headers)),
+            Ok(failure) => Err(with_version(failure, &head.headers)),
             Err(error) => Err(unexpected(&error)),
         }
     }

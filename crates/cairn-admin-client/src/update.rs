@@ -48,12 +48,4 @@ impl Client {
         })
         .await
     }
-
-    /// Has the gateway validate the steps of a command. A gateway of 0.5.0 or earlier validates each step only as it runs.
-    pub(crate) async fn check(&self, request: impl Endpoint) -> ClientResult<()> {
-        match self.call(request).await {
-            Err(failure) if failure.code == FailureCode::UnknownPath => Ok(()),
-            outcome => outcome.map(drop),
-        }
-    }
 }

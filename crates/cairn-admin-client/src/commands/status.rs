@@ -12,7 +12,6 @@ use cairn_admin_api::{
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::usage;
 use crate::output::Output;
 use crate::render::facts::Facts;
 use crate::render::{bytes, count, verdict};
@@ -21,7 +20,7 @@ use crate::{Client, ClientResult};
 /// The timeout for each part of the report. A part that takes longer is reported as unknown, because administrators need the
 /// status most while the catalog does not respond.
 const PART_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long the client waits between the two trace queries that an older gateway needs. The gateway pauses too, so the sample
+/// How long the client waits between the two trace queries of a second sample. The gateway pauses too, so the sample
 /// counts the requests of one or two seconds.
 const SAMPLE: Duration = Duration::from_millis(500);
 /// The most findings on the screen. The JSON has all.
@@ -74,7 +73,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let checks = async {
         Ok(tokio::join!(
             in_time(client.call(endpoints::GetWeakPoints())),
-            in_time(usage::summary(client)),
+            in_time(client.call(endpoints::GetUsageSummary())),
             in_time(sample(client)),
             in_time(client.call(endpoints::GetUpgrade())),
             Box::pin(attention::of_services(client)),
@@ -182,11 +181,12 @@ fn failover(status: &StoreStatus) -> String {
     let lines = status.promotion_gates.iter().enumerate().map(|(number, gate)| {
         let prefix = if status.promotion_gates.len() > 1 { format!("database {number}: ") } else { String::new() };
         match gate.state {
+            _ if gate.lacks_record() => format!("{prefix}BLOCKED: the promotion gate has no record"),
             _ if gate.blocked.is_some() => format!("{prefix}BLOCKED: no server can be approved"),
             PromotionGateState::Protected => format!("{prefix}protected by the promotion gate"),
             PromotionGateState::Unprotected => format!("{prefix}NOT PROTECTED by the promotion gate"),
             PromotionGateState::Unavailable => {
-                format!("{prefix}no promotion gate ({})", gate.reason.as_deref().unwrap_or_default())
+                format!("{prefix}external, with no promotion gate ({})", gate.reason.as_deref().unwrap_or_default())
             }
             PromotionGateState::Unknown => format!("{prefix}unknown"),
         }
@@ -245,7 +245,7 @@ async fn sample(client: &Client) -> ClientResult<Traffic> {
     if let Some(sample_ms) = page.sample_ms {
         return Ok(Traffic::of(page, sample_ms));
     }
-    // Older gateways need one query to join a trace, and another to report.
+    // A gateway joined the trace too late for an estimate. One query now starts a trace, and another reports.
     let cursor = Some(client.call(endpoints::TraceRequests(query.clone())).await?.cursor);
     let started = Instant::now();
     tokio::time::sleep(SAMPLE).await;
@@ -285,7 +285,9 @@ fn pending_upgrade(status: &UpgradeStatus) -> String {
     } else if status.finalized {
         format!("none pending (store format {format})")
     } else {
-        format!("PENDING from store format {format} to {latest_format}; see `cairn admin upgrade status`")
+        format!(
+            "PENDING from store format {format} to {latest_format}. Ended keys can return until then; see `cairn admin upgrade status`"
+        )
     }
 }
 

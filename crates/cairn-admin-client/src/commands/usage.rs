@@ -8,8 +8,7 @@ use crate::output::Output;
 use crate::render::{UNKNOWN, bytes, count, count_and_size, number, rest_unknown, row, table, unknown};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{
-    Bucket, BucketSearch, FailureCode, List, StorageClass, Tenant, TenantFilter, TenantSearch, TrashedBucket, Usage,
-    UsageSummary, describe_outage, endpoints,
+    Bucket, FailureCode, List, StorageClass, Tenant, TenantFilter, TenantSearch, TrashedBucket, Usage, describe_outage, endpoints,
 };
 
 /// The usage of one tenant.
@@ -57,8 +56,8 @@ async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageRep
     let mut storage_classes: Vec<StorageClass> = match tenant {
         Some(_) => Vec::new(),
         None => match client.list(endpoints::GetStorageClasses()).await {
-            // An older gateway lacks the route, and an offline catalog database must not hide the other buckets.
-            Err(failure) if matches!(failure.code, FailureCode::UnknownPath | FailureCode::Unavailable) => Vec::new(),
+            // An offline catalog database must not hide the other buckets.
+            Err(failure) if failure.code == FailureCode::Unavailable => Vec::new(),
             // The classes count all tenants, so a tenant administrator does not get them.
             Err(failure) if failure.code == FailureCode::Forbidden => Vec::new(),
             classes => classes?,
@@ -81,19 +80,7 @@ pub(super) async fn of_tenants(client: &Client, tenant: Option<String>) -> Clien
         client.list(endpoints::ListTenants(TenantSearch { tenant: tenant.clone(), ..TenantSearch::default() })),
         client.list(endpoints::ListAllBuckets(TenantFilter::of(tenant))),
     );
-    let tenants = tenants?;
-    let buckets = match buckets {
-        // An older gateway lacks the route.
-        Err(failure) if failure.code == FailureCode::UnknownPath => {
-            let mut all = Vec::new();
-            for tenant in &tenants {
-                all.extend(client.list(endpoints::ListBuckets(BucketSearch::of(Some(tenant.name.clone())))).await?);
-            }
-            all
-        }
-        buckets => buckets?,
-    };
-    Ok(by_tenant(tenants, buckets))
+    Ok(by_tenant(tenants?, buckets?))
 }
 
 /// Groups buckets in the order of these tenants.
@@ -108,23 +95,6 @@ pub fn by_tenant(tenants: Vec<Tenant>, buckets: Vec<Bucket>) -> Vec<TenantUsage>
         TenantUsage { tenant: name, usage: sum(buckets.iter().map(|bucket| &bucket.usage)), buckets }
     };
     tenants.into_iter().map(group).collect()
-}
-
-/// The gateway's summary. For an older gateway, the client computes it.
-pub(super) async fn summary(client: &Client) -> ClientResult<UsageSummary> {
-    let report = match client.call(endpoints::GetUsageSummary()).await {
-        Err(failure) if failure.code == FailureCode::UnknownPath => fetch(client, None).await?,
-        summary => return summary,
-    };
-    let trash_bytes = report.trash.iter().map(|bucket| bucket.total_bytes).sum();
-    let mut summary = UsageSummary { trash_bytes, ..UsageSummary::default() };
-    for bucket in report.tenants.iter().flat_map(|tenant| &tenant.buckets) {
-        match bucket.problem {
-            None => summary.add(&bucket.tenant, &bucket.name, bucket.usage, bucket.quota),
-            Some(_) => summary.add_unknown(1),
-        }
-    }
-    Ok(summary)
 }
 
 fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
@@ -224,13 +194,13 @@ mod tests {
                 unavailable_databases: Vec::new()
             }),
             "\
-TENANT   BUCKET       OBJECTS  SIZE     NONCURRENT  INCOMPLETE UPLOADS  TOTAL
-acme     (0 buckets)  0        0 B      none        none                0 B
-default  films        1        1.0 KiB  none        none                1.0 KiB
-default  photos       1,200    3.0 KiB  3, 1.0 KiB  2, 512 B            4.5 KiB
-default  (2 buckets)  1,201    4.0 KiB  3, 1.0 KiB  2, 512 B            5.5 KiB
+TENANT   BUCKET       OBJECTS  SIZE      NONCURRENT   INCOMPLETE UPLOADS  TOTAL
+acme     (0 buckets)  0        0 B       none         none                0 B
+default  films        1        1.00 KiB  none         none                1.00 KiB
+default  photos       1,200    3.00 KiB  3, 1.00 KiB  2, 512 B            4.50 KiB
+default  (2 buckets)  1,201    4.00 KiB  3, 1.00 KiB  2, 512 B            5.50 KiB
 
-5.5 KiB in total, including noncurrent versions and incomplete uploads, before replication to three zones.
+5.50 KiB in total, including noncurrent versions and incomplete uploads, before replication to three zones.
 "
         );
     }

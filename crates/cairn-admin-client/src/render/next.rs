@@ -4,8 +4,6 @@ use std::fmt::Write;
 
 use cairn_admin_api::{DataState, Quorum, StoreStatus, Zone, ZoneOpening, ZonePhase};
 
-use crate::older_gateways;
-
 /// Advice for each unhealthy zone, and a warning against touching the others. Empty if the store is healthy.
 pub fn steps(status: &StoreStatus) -> String {
     let mut text = String::new();
@@ -149,7 +147,7 @@ fn step_for_online(zone: &Zone, status: &StoreStatus) -> Option<String> {
         format!("is slow or failing. Cairn uses it again when it recovers. If this persists, check its {hardware}.")
     } else if state == DataState::Unreadable && zone.rebuild.is_some() {
         "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
-    } else if is_embedded && older_gateways::has_corrupt_catalog(zone) {
+    } else if is_embedded && zone.has_corrupt_catalog {
         "has a corrupt catalog. Cairn replaces it while both other zones are online and its disk has space for a second copy.\n\
          If all three are corrupt, delete or accept what `cairn admin loss list` names."
             .to_owned()
@@ -218,7 +216,7 @@ mod tests {
             assert!(!advice(rebuilding(), state).contains("No action"), "{state:?}");
         }
         let full = Zone { is_full: true, kept_aside: vec!["retired-1-0".to_owned()], ..rebuilding() };
-        assert!(advice(full, DataState::AtRisk).contains("its rebuild has stopped. It needs up to 5.0 MiB more space"));
+        assert!(advice(full, DataState::AtRisk).contains("its rebuild has stopped. It needs up to 5.00 MiB more space"));
     }
 
     #[test]

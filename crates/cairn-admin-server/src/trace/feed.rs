@@ -34,8 +34,7 @@ pub(super) struct Batch {
     pub requests: Vec<TracedRequest>,
     pub totals: Vec<TraceTotal>,
     pub dropped: u64,
-    /// The time from the start of the feed to the end of this batch. Releases up to 0.5.0 omit it.
-    #[serde(default)]
+    /// The time from the start of the feed to the end of this batch.
     pub elapsed: std::time::Duration,
 }
 

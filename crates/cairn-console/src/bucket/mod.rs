@@ -52,9 +52,8 @@ impl<'a> Address<'a> {
 
     /// Whether the request transfers, searches or changes objects. [`route`] serves these with S3 requests, and no admin API.
     pub fn works_on_objects(&self, is_get: bool) -> bool {
-        let step = if let ["objects", step @ ..] = self.rest { step } else { self.rest };
         matches!(
-            (is_get, step),
+            (is_get, self.rest),
             (true, ["content" | "zip"]) | (false, ["search"] | ["folder" | "bulk" | "upload" | "object", ..])
         )
     }
@@ -83,16 +82,12 @@ pub async fn route(
     administrator: Option<Administrator<'_>>,
     data: Option<Incoming>,
 ) -> Outcome {
-    let Address { realm, tenant, name, rest } = address;
+    let Address { realm, tenant, name, rest: segments } = address;
     let base = match tenant {
         Some(tenant) => format!("/admin/buckets/{}", cairn_admin_api::encode(tenant)),
         None => "/buckets".to_owned(),
     };
     let url = format!("{base}/{}", cairn_admin_api::encode(name));
-    if let Some(redirect) = redirect_old_page(visit, &url, rest) {
-        return Ok(redirect);
-    }
-    let segments = current_route(rest);
     let own_tenant = user.as_ref().map(|user| user.key.tenant_name.to_string());
     let tenant = tenant.or(own_tenant.as_deref()).unwrap_or_default();
     let user = match user {
@@ -133,36 +128,6 @@ fn ignore_unless_required<T>(outcome: Outcome<T>, is_required: bool) -> Outcome<
     match outcome {
         Err(problem) if !is_required && problem.status != StatusCode::CONFLICT => Ok(None),
         outcome => outcome.map(Some),
-    }
-}
-
-/// Redirects from the pages that an administrator's bucket had in earlier releases.
-fn redirect_old_page(visit: &Visit, url: &str, segments: &[&str]) -> Option<Reply> {
-    if !visit.is_get() {
-        return None;
-    }
-    match segments {
-        ["objects", tab @ ..] => Some(moved(visit, url, tab)),
-        [] if visit.fields.has("edit") => Some(moved(visit, url, &["lifecycle"])),
-        _ => None,
-    }
-}
-
-/// Translates the routes of forms from earlier releases.
-fn current_route<'a>(segments: &'a [&'a str]) -> &'a [&'a str] {
-    match segments {
-        ["objects", step @ ..] => step,
-        ["publish"] => &["access", "publish"],
-        ["unpublish"] => &["access", "unpublish"],
-        current => current,
-    }
-}
-
-fn moved(visit: &Visit, url: &str, segments: &[&str]) -> Reply {
-    let path = [&[url], segments].concat().join("/");
-    match visit.parts.uri.query() {
-        Some(query) => Reply::redirect(&format!("{path}?{query}")),
-        None => Reply::redirect(&path),
     }
 }
 

@@ -13,23 +13,10 @@ use crate::operator::{Failure, MANAGER, Operator};
 use crate::roles;
 use crate::status::{CONFIGURED, ConditionUpdate};
 
-/// `status.applied` stores each entry under two keys: the state alone under the field's name, and the whole entry under that name
-/// plus this suffix. After a rollback to 0.6.0, the operator thus finds its configurations up to date, and changes none.
 const WITH_PARTS: &str = ".parts";
 
-fn stored_form(applied: &Applied) -> Applied {
-    let mut stored: Applied = applied.iter().map(|(field, entry)| (field.clone(), state_of(entry).to_owned())).collect();
-    for (field, entry) in applied {
-        let has_parts = state_of(entry) != entry.as_str();
-        if has_parts {
-            stored.insert(format!("{field}{WITH_PARTS}"), entry.clone());
-        }
-    }
-    stored
-}
-
-/// The inverse of [`stored_form`]. If an operator of an earlier release has since replaced a field's state, the stored parts are
-/// outdated and are dropped.
+/// Reads `status.applied`. Release 0.7.0 has stored the state alone under a field's name, and the whole entry under that name
+/// plus [`WITH_PARTS`]. The entry counts only if it has that state.
 fn from_stored_form(stored: &Applied) -> Applied {
     let entry = |(field, state): (&String, &String)| {
         let with_parts = stored.get(&format!("{field}{WITH_PARTS}")).filter(|entry| state_of(entry) == state);
@@ -71,7 +58,7 @@ impl Target<'_> {
         has_predecessor: bool,
     ) -> Result<(ConfigurationReport, Option<Failure>), Failure> {
         let mut record = StatusRecord::read(operator, bucket).await?;
-        if has_predecessor && self.gateway.is_upgraded().await? {
+        if has_predecessor {
             // An earlier resource vanished without being finalized, so its record is lost.
             for field in narrow::FIELDS {
                 record.write(field.name(), Some("inherited".to_owned())).await?;
@@ -105,10 +92,8 @@ impl Target<'_> {
     pub async fn withdraw(&self, operator: &Operator, bucket: &Bucket) -> Result<(), Failure> {
         let mut record = StatusRecord::read(operator, bucket).await?;
         let mut failures = Vec::new();
-        if self.gateway.is_upgraded().await? {
-            for field in narrow::FIELDS {
-                failures.extend(self.narrow(field, &bucket.spec, &mut record).await.err());
-            }
+        for field in narrow::FIELDS {
+            failures.extend(self.narrow(field, &bucket.spec, &mut record).await.err());
         }
         roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
         failures.into_iter().find(Failure::is_request).map_or(Ok(()), Err)
@@ -193,7 +178,7 @@ impl Record for StatusRecord<'_> {
         }
         let operations = json!([
             { "op": "test", "path": "/metadata/uid", "value": self.bucket.uid() },
-            { "op": "add", "path": "/status/applied", "value": stored_form(&applied) },
+            { "op": "add", "path": "/status/applied", "value": applied },
         ]);
         let patch = Patch::<()>::Json(serde_json::from_value(operations).map_err(kube::Error::SerdeError)?);
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
@@ -209,13 +194,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_operator_reads_and_replaces_only_the_states() {
-        let applied = Applied::from([("cors", "0a/1b"), ("public", "2c/3d")].map(|(field, entry)| (field.into(), entry.into())));
-        let mut stored = stored_form(&applied);
-        assert_eq!((stored["cors"].as_str(), from_stored_form(&stored)), ("1b", applied));
-        stored.insert("cors".to_owned(), "4e".to_owned());
-        stored.remove("public");
-        assert_eq!(from_stored_form(&stored), Applied::from([("cors".to_owned(), "4e".to_owned())]));
+    fn a_status_of_release_0_7_keeps_its_current_parts() {
+        let of =
+            |entries: &[(&str, &str)]| entries.iter().map(|&(field, entry)| (field.into(), entry.into())).collect::<Applied>();
+        let stored = of(&[("cors", "1b"), ("cors.parts", "0a/1b"), ("public", "4e"), ("public.parts", "2c/3d")]);
+        let applied = of(&[("cors", "0a/1b"), ("public", "4e")]);
+        assert_eq!(from_stored_form(&stored), applied);
+        assert_eq!(from_stored_form(&applied), applied);
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_admin_api::{
@@ -13,10 +12,11 @@ use cairn_admin_client::Client;
 use cairn_config::tls;
 use cairn_disk::{Clock, Environment};
 use cairn_http::{Limits, Origin, Server};
+use cairn_types::records::KeyIssuer;
 
 use cairn_s3_wire::client::{ErrorResponse, Request, Signer};
 use cairn_s3_wire::text::date::iso8601_string;
-use cairn_types::{BucketName, StoreFormat};
+use cairn_types::{BucketName, StoreFormat, sentences};
 
 use http::Method;
 use http::header::CONTENT_LENGTH;
@@ -44,8 +44,6 @@ pub struct Gateway {
     tls: Option<Arc<ClientConfig>>,
     clock: Arc<dyn Clock>,
     failpoint: Failpoint,
-    /// Set once the store was seen in format 2. A format is never lowered.
-    is_upgraded: AtomicBool,
 }
 
 /// Maps "not found" to `None`.
@@ -54,14 +52,6 @@ pub(super) fn found<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>>
         Ok(found) => Ok(Some(found)),
         Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
         Err(failure) => Err(failure.into()),
-    }
-}
-
-/// Like [`found`], but also returns `None` if the gateway predates the route.
-fn supported<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
-    match response {
-        Err(failure) if failure.code == FailureCode::UnknownPath => Ok(None),
-        response => found(response),
     }
 }
 
@@ -84,19 +74,6 @@ pub(super) fn grant_and_scope(bucket: &str, permissions: &Permissions) -> (Grant
     (Grant { scope: Scope::Bucket, bucket: Some(bucket.to_owned()), access: permissions.access }, scope)
 }
 
-pub(super) fn new_key(tenant: &str, bucket: &BucketName, permissions: &Permissions, description: &str) -> NewKey {
-    let (grant, scope) = grant_and_scope(bucket.as_str(), permissions);
-    NewKey {
-        grants: vec![grant],
-        scope,
-        tenant: Some(tenant.to_owned()),
-        // `Gateway::keys` lists this account, so use it even if another account owns the bucket.
-        account: Some(DEFAULT_ACCOUNT.to_owned()),
-        description: Some(description.to_owned()),
-        ..NewKey::default()
-    }
-}
-
 impl From<&Credentials> for api::Credentials {
     fn from(credentials: &Credentials) -> Self {
         let Credentials { access_key_id, secret_access_key } = credentials.clone();
@@ -114,11 +91,17 @@ fn permissions(grants: &[Grant], mut scope: api::KeyScope) -> Option<(String, Pe
     scope.is_empty().then(|| (bucket.clone(), Permissions { access, prefix }))
 }
 
+/// A gateway of the previous release sends only the description (U3).
+fn issuer(managed_by: Option<api::ManagedBy>, description: &str, creator: Option<&str>) -> KeyIssuer {
+    managed_by.map_or_else(|| sentences::described_issuer(description, creator), Into::into)
+}
+
 fn role(mut found: api::Role) -> (Role, String) {
     let account_uid = found.claims.remove(ACCOUNT_UID_CLAIM);
     let grant = permissions(&found.grants, found.scope);
-    let api::Role { name, description, issuer, subjects, arn, .. } = found;
-    (Role { name, description, issuer, subjects, account_uid, grant }, arn)
+    let managed_by = issuer(found.managed_by, &found.description, None);
+    let api::Role { name, issuer, subjects, arn, .. } = found;
+    (Role { name, managed_by, issuer, subjects, account_uid, grant }, arn)
 }
 
 /// Converts a key from the admin API. `now` is in ISO 8601. An expired key has no grant, so it is revoked like an orphaned one.
@@ -128,7 +111,7 @@ pub(super) fn key(found: api::Key, now: &str) -> Key {
     let grant = permissions(&found.grants, found.scope);
     Key {
         access_key_id: found.access_key_id,
-        description: found.description,
+        issuer: issuer(found.managed_by, &found.description, found.created_by.as_deref()),
         enabled: found.enabled,
         expires: found.expires.is_some() && !has_expired,
         grant: if has_expired { None } else { grant },
@@ -145,7 +128,7 @@ impl Gateway {
     /// Creates a client that uses only the admin API.
     pub fn without_probes(admin: Client) -> Self {
         let clock = Environment::real().clock;
-        Self { admin, tls: None, clock, failpoint: Failpoint::default(), is_upgraded: AtomicBool::new(false) }
+        Self { admin, tls: None, clock, failpoint: Failpoint::default() }
     }
 
     /// The current time in ISO 8601.
@@ -303,15 +286,6 @@ impl Gateway {
         self.change(endpoints::TrashBucket(name.to_string(), removal(tenant, created), api::Empty {})).await
     }
 
-    /// Whether the store has format 2, which every [`Field`], prefixes and roles need.
-    pub(crate) async fn is_upgraded(&self) -> GatewayResult<bool> {
-        if !self.is_upgraded.load(Ordering::Relaxed) {
-            let status = supported(self.admin.call(endpoints::GetUpgrade()).await)?;
-            self.is_upgraded.fetch_or(status.is_some_and(|status| status.format >= StoreFormat::V2.0), Ordering::Relaxed);
-        }
-        Ok(self.is_upgraded.load(Ordering::Relaxed))
-    }
-
     /// Returns a bucket's stored document.
     pub(crate) async fn configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Option<String>> {
         let name = name.to_string();
@@ -381,7 +355,7 @@ impl Gateway {
 
     /// Whether a tenant's KMS key is enabled. `None` if the key or the tenant does not exist.
     pub(crate) async fn is_kms_key_enabled(&self, tenant: &str, name: &str) -> GatewayResult<Option<bool>> {
-        let keys = supported(self.admin.list(endpoints::ListKmsKeys(api::BucketFilter::of(Some(tenant.to_owned())))).await)?;
+        let keys = found(self.admin.list(endpoints::ListKmsKeys(api::BucketFilter::of(Some(tenant.to_owned())))).await)?;
         Ok(keys.into_iter().flatten().find(|key| key.name == name).map(|key| key.enabled))
     }
 
@@ -398,20 +372,23 @@ impl Gateway {
         Ok(blocks.collect())
     }
 
-    /// Ends all anonymous access to a bucket. Succeeds on a gateway that predates anonymous access.
+    /// Ends all anonymous access to a bucket.
     pub(crate) async fn make_private(&self, tenant: &str, name: &BucketName, created: &str) -> GatewayResult<()> {
-        supported(self.write(endpoints::MakeBucketPrivate(name.to_string(), removal(tenant, created), api::Empty {})).await)
-            .map(drop)
+        found(self.write(endpoints::MakeBucketPrivate(name.to_string(), removal(tenant, created), api::Empty {})).await).map(drop)
     }
 
-    /// Lists the tenant's roles whose description starts with `description`, with their ARNs. A gateway that predates roles has
-    /// none.
+    /// Lists the tenant's roles whose description starts with `description`, with their ARNs.
     pub(crate) async fn roles(&self, tenant: &str, description: &str) -> GatewayResult<Vec<(Role, String)>> {
         let tenant = Some(tenant.to_owned());
         let description = Some(description.to_owned());
         let filter = api::RoleFilter { tenant, description, ..Default::default() };
-        let roles = supported(self.admin.list(endpoints::ListRoles(filter)).await)?;
-        Ok(roles.unwrap_or_default().into_iter().map(role).collect())
+        let roles = found(self.admin.list(endpoints::ListRoles(filter)).await)?;
+        Ok(roles
+            .unwrap_or_default()
+            .into_iter()
+            .map(role)
+            .filter(|(role, _)| role.managed_by != KeyIssuer::Administrator)
+            .collect())
     }
 
     /// Creates a role and returns its ARN. Errors: [`GatewayError::Exists`], [`GatewayError::Invalid`].
@@ -421,7 +398,8 @@ impl Gateway {
             name: role.name.clone(),
             tenant: Some(tenant.to_owned()),
             account: Some(DEFAULT_ACCOUNT.to_owned()),
-            description: Some(role.description.clone()),
+            description: Some(role.managed_by.description()),
+            managed_by: self.managed_by(role.managed_by.clone()).await?,
             issuer: Some(role.issuer.clone()),
             subjects: role.subjects.clone(),
             claims: role.account_uid.iter().map(|uid| (ACCOUNT_UID_CLAIM.to_owned(), uid.clone())).collect(),
@@ -436,14 +414,46 @@ impl Gateway {
         found(self.write(endpoints::DeleteRole(name.to_owned(), in_tenant(tenant))).await).map(drop)
     }
 
-    /// Lists the tenant's keys whose description starts with `description`.
+    /// Lists the tenant's keys that a program has issued, and whose description starts with `description`.
     pub(crate) async fn keys(&self, tenant: &str, description: &str) -> GatewayResult<Vec<Key>> {
         let tenant = Some(tenant.to_owned());
         let description = Some(description.to_owned());
         let filter = api::KeyFilter { tenant, account: Some(DEFAULT_ACCOUNT.to_owned()), description, ..Default::default() };
         let keys = found(self.admin.list(endpoints::ListKeys(filter)).await)?;
         let now = self.now();
-        Ok(keys.unwrap_or_default().into_iter().map(|found| key(found, &now)).collect())
+        Ok(keys
+            .unwrap_or_default()
+            .into_iter()
+            .map(|found| key(found, &now))
+            .filter(|key| key.issuer != KeyIssuer::Administrator)
+            .collect())
+    }
+
+    /// The issuer for a request. Before store format 6 only the description names it, because a gateway of the previous release
+    /// rejects the field (U3).
+    async fn managed_by(&self, issuer: KeyIssuer) -> GatewayResult<Option<api::ManagedBy>> {
+        let status = self.admin.call(endpoints::GetUpgrade()).await?;
+        Ok(status.databases.iter().any(|database| database.format >= StoreFormat::V6.0).then(|| issuer.into()))
+    }
+
+    pub(super) async fn new_key(
+        &self,
+        tenant: &str,
+        bucket: &BucketName,
+        permissions: &Permissions,
+        issuer: KeyIssuer,
+    ) -> GatewayResult<NewKey> {
+        let (grant, scope) = grant_and_scope(bucket.as_str(), permissions);
+        Ok(NewKey {
+            grants: vec![grant],
+            scope,
+            tenant: Some(tenant.to_owned()),
+            // `Gateway::keys` lists this account, so use it even if another account owns the bucket.
+            account: Some(DEFAULT_ACCOUNT.to_owned()),
+            description: Some(issuer.description()),
+            managed_by: self.managed_by(issuer).await?,
+            ..NewKey::default()
+        })
     }
 
     /// Creates a key for one bucket.
@@ -452,9 +462,9 @@ impl Gateway {
         tenant: &str,
         bucket: &BucketName,
         permissions: &Permissions,
-        description: &str,
+        issuer: KeyIssuer,
     ) -> GatewayResult<Credentials> {
-        let new = new_key(tenant, bucket, permissions, description);
+        let new = self.new_key(tenant, bucket, permissions, issuer).await?;
         let made = self.write(endpoints::CreateKey(new)).await?;
         let secret = made
             .secret_access_key
@@ -468,11 +478,12 @@ impl Gateway {
         tenant: &str,
         bucket: &BucketName,
         permissions: &Permissions,
-        description: &str,
+        issuer: KeyIssuer,
         credentials: &Credentials,
     ) -> GatewayResult<()> {
         let credentials = Some(credentials.into());
-        self.change(endpoints::CreateKey(NewKey { credentials, ..new_key(tenant, bucket, permissions, description) })).await
+        self.change(endpoints::CreateKey(NewKey { credentials, ..self.new_key(tenant, bucket, permissions, issuer).await? }))
+            .await
     }
 
     /// Sets a key to expire after a delay. Errors: [`GatewayError::NotFound`].

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_admin_api::{self as api, Access, DEFAULT_ACCOUNT, FailureCode, Scope, endpoints};
+use cairn_admin_api::{self as api, Access, DEFAULT_ACCOUNT, Scope, endpoints};
 use cairn_policy::{Policy, PolicyKind};
+use cairn_types::sentences;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
 
 use super::buckets::Plan;
-use super::keys::{DESCRIPTION_START, holder};
+use super::keys::holder;
 use super::outcome::Outcome;
 use super::{CONCURRENCY, Manifest};
 use crate::configuration::{Target, digest, stored};
@@ -95,7 +96,7 @@ impl Clients {
             } else if !is_root_key {
                 // A description that looks like a manifest's would mislead the reader.
                 let text = key.person.as_ref().unwrap_or(&key.description);
-                let is_shown = !text.is_empty() && !text.starts_with(DESCRIPTION_START);
+                let is_shown = !text.is_empty() && !text.starts_with(sentences::MANIFEST);
                 let remark = if is_shown { format!(" ({text:?})") } else { String::new() };
                 clients.add(id, &format!("the key {id}{remark}"), &key.grants, &key.scope);
             }
@@ -253,11 +254,5 @@ fn allowed_by(policy: &str) -> Vec<String> {
 pub async fn acl_grants(Target { gateway, tenant, name }: Target<'_>) -> GatewayResult<Vec<String>> {
     let request = endpoints::GetBucketAcl(name.to_string(), api::InTenant { tenant: Some(tenant.to_owned()) });
     let describe = |grant: &api::AclGrant| format!("the bucket's ACL gives {} to {}", grant.permission, grant.grantee);
-    match gateway.admin.call(request).await {
-        Ok(acl) => Ok(acl.grants.iter().map(describe).collect()),
-        Err(failure) if failure.code == FailureCode::UnknownPath => {
-            Ok(vec!["the bucket's ACL, which only a gateway of release 0.7.0 or later reports".to_owned()])
-        }
-        Err(failure) => Err(failure.into()),
-    }
+    Ok(gateway.admin.call(request).await?.grants.iter().map(describe).collect())
 }

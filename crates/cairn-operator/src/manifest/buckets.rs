@@ -46,14 +46,7 @@ impl Record for StoreRecord<'_> {
     async fn write(&mut self, field: &'static str, entry: Option<String>) -> Result<(), Failure> {
         if self.applied.get(field) != entry.as_ref() {
             let Target { gateway, tenant, name } = self.target;
-            let request = |entry: Option<&str>| AppliedField { field: field.to_owned(), entry: entry.map(str::to_owned) };
-            match gateway.set_applied_field(tenant, name, request(entry.as_deref())).await {
-                // A gateway of 0.6.0 rejects an entry that has more than two parts as too long. Store only the state.
-                Err(GatewayError::Invalid(_)) => {
-                    gateway.set_applied_field(tenant, name, request(entry.as_deref().map(state_of))).await?;
-                }
-                outcome => outcome?,
-            }
+            gateway.set_applied_field(tenant, name, AppliedField { field: field.to_owned(), entry: entry.clone() }).await?;
             self.applied.remove(field);
             self.applied.extend(entry.map(|entry| (field.to_owned(), entry)));
         }

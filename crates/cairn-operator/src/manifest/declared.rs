@@ -52,11 +52,7 @@ impl<'a> Declared<'a> {
         let mut declared = Self { run, manifest, stored: None, holders: BTreeSet::new(), was_deleted: false };
         if run.mode != Mode::Preview {
             let request = endpoints::GetDeclaredBucket(manifest.name.to_string(), in_tenant(manifest));
-            declared.stored = match run.gateway.admin.call(request).await {
-                // The gateways of 0.6.0 keep no such record.
-                Err(failure) if failure.code == FailureCode::UnknownPath => None,
-                response => Some(response?),
-            };
+            declared.stored = Some(run.gateway.admin.call(request).await?);
         }
         for found in tenant.keys_of(manifest.name.as_str()).iter().filter_map(holder) {
             declared.add_holder(found.user);
@@ -147,10 +143,7 @@ impl<'a> Declared<'a> {
         let users = had_bucket.then(|| self.holders.iter().take(USERS_MAX).cloned().collect());
         let name = self.manifest.name.to_string();
         let tenant = in_tenant(self.manifest);
-        match self.run.gateway.admin.call(endpoints::RecordDeclaredBucket(name, tenant, api::DeclaredUsers { users })).await {
-            // During an upgrade, this request can reach a gateway of 0.6.0 even though the read reached a newer one.
-            Err(failure) if failure.code == FailureCode::UnknownPath => Ok(()),
-            response => Ok(response.map(drop)?),
-        }
+        self.run.gateway.admin.call(endpoints::RecordDeclaredBucket(name, tenant, api::DeclaredUsers { users })).await?;
+        Ok(())
     }
 }

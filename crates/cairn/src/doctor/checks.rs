@@ -296,7 +296,7 @@ fn identity_finding(location: &ZoneLocation, identity: &Identity, is_finalized: 
         Finding::warning(
             "zone",
             format!("Zone {name} ({path}) has format {}. The latest format is {IDENTITY_FORMAT}.", identity.format),
-            "The upgrade is not finalized. The store can still be rolled back, and features that need the new format are off.",
+            "The upgrade is not finalized. The store can still be rolled back, and an older gateway could bring back ended keys.",
             "Once you no longer need a rollback, run `cairn admin upgrade finalize-format` (docs/operations/upgrade.md).",
         )
     } else {
@@ -448,8 +448,6 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
 async fn root_keys(data: &Path) -> Vec<Finding> {
     let warnings = match Client::of_data(data).call(endpoints::GetRootKeys()).await {
         Ok(keys) => cairn_admin_client::root_key_warnings(&keys),
-        // An older gateway lacks this route.
-        Err(failure) if failure.code == FailureCode::UnknownPath => Vec::new(),
         Err(failure) => vec![format!("It is unknown whether an earlier root key still works: {}", failure.message)],
     };
     let means = "The root keys that work are not those of the configuration, and each has full access to the store.";
@@ -526,7 +524,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         return findings;
     }
     findings.extend(root_keys(data).await);
-    // Errors are ignored: an older gateway lacks this route, and an unavailable catalog is reported above.
+    // Errors are ignored, because an unavailable catalog is reported above.
     if let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await {
         findings.extend(super::master_key::findings(&encryption));
         if let Ok(catalog) = Client::of_data(data).call(endpoints::GetCatalog()).await {

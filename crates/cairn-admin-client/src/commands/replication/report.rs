@@ -19,8 +19,7 @@ pub(super) const POLICY_ADVICE: &str =
 /// The sums of the [`VerifiedPage`]s of a verification.
 #[derive(Debug, Default, Serialize)]
 pub struct VerificationReport {
-    /// When the verification started. It ignored later changes. A gateway of release 0.4.0 does not report this time, and
-    /// reports neither `checked` nor `locks`.
+    /// When the verification started. It ignored later changes.
     pub started: Option<String>,
     /// See [`VerifiedPage::versions`].
     pub versions: u64,

@@ -30,7 +30,7 @@ pub trait Replicated {
 /// What `wait` needs of a [`cairn_admin_api::Queue`].
 #[derive(Debug, Clone)]
 pub struct Backlog {
-    /// The queue's position. `None` if the caller is a tenant administrator, or if the gateway is of release 0.4.0.
+    /// The queue's position. `None` if the caller is a tenant administrator.
     pub position: Option<QueuePosition>,
     /// The age of the oldest change.
     pub lag_seconds: Option<u64>,
@@ -137,8 +137,8 @@ async fn verify_if_allowed(
     let reads_data = request.read_per_million.is_some();
     match verify(bucket, output, request).await {
         Ok(report) => Ok(Some(report)),
-        // A tenant administrator may not verify a replica, and a gateway of release 0.3.0 lacks the endpoint.
-        Err(Failure { code: FailureCode::Forbidden | FailureCode::UnknownPath, .. }) if !reads_data => Ok(None),
+        // A tenant administrator may not verify a replica.
+        Err(Failure { code: FailureCode::Forbidden, .. }) if !reads_data => Ok(None),
         Err(failure) => Err(Failure { message: format!("cannot verify the replica: {}", failure.message), ..failure }),
     }
 }

@@ -41,6 +41,7 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
         findings.extend(next::step_with(zone, status, "in `cairn admin zone status`").map(|step| format!("Zone {name} {step}")));
         findings.extend(zone.notices.iter().map(|notice| format!("Zone {name}: {notice}.")));
         findings.extend(crate::render::slow_disks(zone).map(|slow| format!("Zone {name}: {slow}")));
+        findings.extend(crate::render::missing_tls(zone).map(|step| format!("Zone {name}: {step}")));
         if let Some(percent) = percent_full(zone)
             && percent >= NEARLY_FULL
             && !zone.is_full
@@ -110,11 +111,7 @@ pub async fn of_services(client: &Client) -> Vec<String> {
         in_time(client.list_known(endpoints::ListImports(Page::default()))),
         in_time(client.call(endpoints::GetRootKeys())),
     );
-    let root_keys = match root_keys {
-        // An older gateway lacks this route.
-        Err(failure) if failure.code == FailureCode::UnknownPath => Ok(Vec::new()),
-        response => response.map(|keys| crate::root_key_warnings(&keys)),
-    };
+    let root_keys = root_keys.map(|keys| crate::root_key_warnings(&keys));
     let backup_problem = match backup {
         // No backup has run since the gateway started.
         Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
