@@ -2,10 +2,13 @@
 
 import functools
 import hashlib
+import http.client
 import json
+import os
 import re
 import secrets
 import signal
+import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -135,6 +138,20 @@ class Gateway:
         assert result.stdout, result.stderr
         return json.loads(result.stdout)
 
+    def post(self, path: str, request: dict[str, Any]) -> Any:
+        """Sends a request that no command can send to the admin socket, and returns the response's document."""
+        connection = http.client.HTTPConnection("localhost")
+        # The full path can exceed the limit of a socket's address.
+        directory = os.open(self.machine.directory / self.name, os.O_PATH)
+        with socket.socket(socket.AF_UNIX) as connection.sock:
+            connection.sock.connect(f"/proc/self/fd/{directory}/admin.sock")
+            os.close(directory)
+            connection.request("POST", path, json.dumps(request))
+            response = connection.getresponse()
+            document = json.load(response)
+        assert response.status == 200, document
+        return document
+
     def try_admin(self, command: str) -> Any:
         """Like `admin`, but returns an empty dictionary if the command prints nothing, as it does for a refusal."""
         return json.loads(self.run(f"--json {command}").stdout or "{}")
@@ -153,7 +170,7 @@ class Gateway:
 
     def assert_intact(self, *keys: str) -> None:
         """Checks that the objects are readable, and that every chunk already has a good copy in every zone."""
-        audit = self.admin("audit --settle-seconds 1")
+        audit = self.admin("data-audit start --settle 1s")
         assert [(zone["good"], zone["replaced"]) for zone in audit["zones"]] == [(audit["chunks"], 0)] * 3, audit
         wrong = [key for key in keys if not self.has(key)]
         assert not wrong, f"{wrong} have other contents"

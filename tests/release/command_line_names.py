@@ -2,7 +2,7 @@
 
 Usage: command_line_names.py UNUSED_PORT
 
-Every name is tested by running the binary, so hidden aliases pass. The help text only suggests new names to test.
+Every name is tested by running the binary, so hidden commands and synonyms pass. The help text only suggests new names to test.
 No probe can start a server: the data directory is a regular file, and there is no Kubernetes configuration.
 """
 
@@ -113,6 +113,8 @@ def reads_variable(name: str) -> bool:
     command, variable = name.rsplit(" ", 1)
     for arguments, variables in BASELINES.get(command, []):
         result = cairn(*arguments.split(), **{**variables, variable: BAD_VALUE})
+        if "unknown variable" in result.stderr:
+            return False
         if result.returncode == USAGE_ERROR or "bad-value" in result.stdout + result.stderr:
             return True
     return False
@@ -120,7 +122,7 @@ def reads_variable(name: str) -> bool:
 
 def accepts_configuration(settings: set[str]) -> bool:
     """Writes `TABLE.KEY = VALUE` settings to a file. A valid file gets as far as opening the data directory."""
-    counts = {"zones": 3, "further_databases": 1, "additional_databases": 1, "oidc_issuers": 1}
+    counts = {"zones": 3, "additional_databases": 1, "oidc_issuers": 1}
     tables = {table: [] for table in counts}
     lines = []
     for setting in sorted(settings):
@@ -156,7 +158,7 @@ def main() -> None:
     report("command", filter(parses, candidates["command"]))
     report("flag", working_flags(candidates["flag"]))
     report("variable", filter(reads_variable, candidates["variable"]))
-    # One file cannot have both the old and the new name of a key, or both kinds of witness.
+    # One file cannot have both kinds of witness.
     for kind in ("config-embedded", "config-clustered", "config-patroni", "config-cloudnativepg"):
         settings = released(kind)
         assert not accepts_configuration(settings | {"s3.no_such_key = 1"})

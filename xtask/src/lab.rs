@@ -304,7 +304,6 @@ fn enter(workspace: Option<&Workspace>, lab: &Lab, zone: Option<Zone>, command: 
         ("PGDATABASE", stack::patroni::USER),
         ("PGTARGETSESSIONATTRS", "read-write"),
         ("PGCONNECT_TIMEOUT", "3"),
-        ("CAIRN_LAB", &lab.name().to_string()),
     ]);
     for proxy in ["http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"] {
         // The lab has no route to a proxy.

@@ -8,12 +8,11 @@
 {{- $wait := include "cairn.primaryWaitSeconds" $root | int -}}
 {{- /* A request that waits for a primary may finish during shutdown. The gateway's default timeout is 30 s. */ -}}
 {{- $shutdown := max 30 $wait -}}
-{{- with $given.CAIRN_SHUTDOWN_TIMEOUT | default $given.CAIRN_SHUTDOWN_TIMEOUT_MS -}}
-  {{- $shutdown = include "cairn.seconds" (dict "duration" . "unit" "ms") -}}
+{{- with $given.CAIRN_SHUTDOWN_TIMEOUT -}}
+  {{- $shutdown = include "cairn.seconds" (dict "duration" . "unit" "s") -}}
 {{- else -}}
-  {{- if $wait }}{{ $_ := set $variables "CAIRN_SHUTDOWN_TIMEOUT_MS" (mul 1000 $shutdown | toString) }}{{ end -}}
+  {{- if $wait }}{{ $_ := set $variables "CAIRN_SHUTDOWN_TIMEOUT" (printf "%ds" $shutdown) }}{{ end -}}
 {{- end -}}
-{{- /* Variables, because an older image ignores unknown variables but refuses unknown keys in cairn.toml. */ -}}
 {{- if $wait }}{{ $_ := set $variables "CAIRN_POSTGRESQL_PRIMARY_WAIT" (printf "%ds" $wait) }}{{ end -}}
 {{- $_ := set $variables "CAIRN_PUBLIC_URL" (include "cairn.s3Endpoint" $root) -}}
 {{- with $root.Values.s3.websiteDomain }}{{ $_ := set $variables "CAIRN_WEBSITE_DOMAIN" . }}{{ end -}}
@@ -192,15 +191,18 @@ spec:
         {{- end }}
         {{- else }}
         - {name: master-key, mountPath: /etc/cairn/master-key, readOnly: true}
+        {{- range include "cairn.tlsZones" $root | fromJsonArray }}
+        - {name: zone-{{ .name }}, mountPath: /etc/cairn/zones/{{ .name }}, readOnly: true}
+        {{- end }}
         {{- if or .clusters.postgresql.passwordSecret (include "cairn.hasDatabase" $root) }}
         - {name: postgresql, mountPath: /etc/cairn/postgresql, readOnly: true}
         {{- end }}
-        {{- if or (include "cairn.caSecret" .clusters.postgresql) (include "cairn.hasDatabase" $root) }}
+        {{- if or .clusters.postgresql.caSecret (include "cairn.hasDatabase" $root) }}
         - {name: postgresql-ca, mountPath: /etc/cairn/postgresql-ca, readOnly: true}
         {{- end }}
         {{- end }}
   volumes:
-    - {name: configuration, configMap: {name: {{ include "cairn.name" $root }}}}
+    - {name: configuration, configMap: {name: {{ include "cairn.configurationName" $root }}}}
     # Holds the admin socket and no durable data.
     - {name: data, emptyDir: {}}
     - {name: admin-token, secret: {secretName: {{ include "cairn.tokenSecret" $root }}, defaultMode: 0400}}
@@ -244,6 +246,13 @@ spec:
     {{- end }}
     {{- if eq .mode "clusters" }}
     - {name: master-key, secret: {secretName: {{ required "clusters.masterKeySecret is required: create the master key once and back it up (docs/getting-started/kubernetes.md)" .clusters.masterKeySecret }}, defaultMode: 0400}}
+    {{- range include "cairn.tlsZones" $root | fromJsonArray }}
+    - name: zone-{{ .name }}
+      secret:
+        secretName: {{ .secret }}
+        defaultMode: 0400
+        items: [{key: ca.crt, path: ca.crt}, {key: gateway.pem, path: gateway.pem}, {key: plain-text, path: plain-text}]
+    {{- end }}
     {{- if include "cairn.hasDatabase" $root }}
     - {name: postgresql, secret: {secretName: {{ include "cairn.databasePasswordSecret" $root }}, defaultMode: 0400}}
     - {name: postgresql-ca, secret: {secretName: {{ include "cairn.databaseCaSecret" $root }}, defaultMode: 0400, items: [{key: ca.crt, path: ca.crt}]}}
@@ -251,7 +260,7 @@ spec:
     {{- with .clusters.postgresql.passwordSecret }}
     - {name: postgresql, secret: {secretName: {{ . }}, defaultMode: 0400}}
     {{- end }}
-    {{- with include "cairn.caSecret" .clusters.postgresql }}
+    {{- with .clusters.postgresql.caSecret }}
     - {name: postgresql-ca, secret: {secretName: {{ . }}, defaultMode: 0400}}
     {{- end }}
     {{- end }}

@@ -50,18 +50,6 @@
 {{- end }}
 
 {{- /*
-Whether SeaweedFS runs in a Cozystack tenant, whose own network policies admit every client. The group apps.cozystack.io alone does
-not identify Cozystack, because this chart's CRD uses it too.
-*/ -}}
-{{- define "cairn.hasOpenSeaweedfs" -}}
-{{- if and (include "cairn.hasSeaweedfs" .) (hasPrefix "tenant-" .Release.Namespace) (not .Values.networkPolicy.acceptCozystackTenant) -}}
-  {{- range list "cozystack.io/v1alpha1" "core.cozystack.io/v1alpha1" "apps.cozystack.io/v1alpha1/Tenant" -}}
-    {{- if $.Capabilities.APIVersions.Has . }}yes{{ end -}}
-  {{- end -}}
-{{- end -}}
-{{- end }}
-
-{{- /*
 `helm upgrade --reuse-values` keeps the defaults of the old chart. Values that were added after 0.1.0 can therefore be
 missing, and their defaults are repeated in the templates.
 */ -}}
@@ -83,17 +71,8 @@ missing, and their defaults are repeated in the templates.
 {{- if include "cairn.issuer" . }}{{ if not .Values.workloadIdentity.jwksURL }}yes{{ end }}{{ end -}}
 {{- end }}
 
-{{- /* definition.install is the former name of crd.install. */ -}}
 {{- define "cairn.installsCrd" -}}
-{{- if and (dig "install" true (.Values.crd | default dict)) (dig "install" true (.Values.definition | default dict)) }}yes{{ end -}}
-{{- end }}
-
-{{- /* The caSecret of a section of the values. authoritySecret is its former name. */ -}}
-{{- define "cairn.caSecret" -}}
-{{- if and .caSecret .authoritySecret (ne .caSecret .authoritySecret) -}}
-  {{- fail (printf "caSecret is %q and authoritySecret, its former name, is %q. Set only caSecret" .caSecret .authoritySecret) -}}
-{{- end -}}
-{{ .caSecret | default .authoritySecret | default "" }}
+{{- if dig "install" true (.Values.crd | default dict) }}yes{{ end -}}
 {{- end }}
 
 {{- /* Converts a Kubernetes quantity such as 1.5Ti or 250m to a number. */ -}}

@@ -4,7 +4,7 @@
 - --token-file=/etc/cairn/admin-token/tokens
 - --ca-cert=/etc/cairn/admin-ca/ca.crt
 - --s3-endpoint={{ include "cairn.s3Endpoint" . }}
-{{- if include "cairn.caSecret" .Values.s3 }}
+{{- if .Values.s3.caSecret }}
 - --s3-ca-cert=/etc/cairn/s3-ca/ca.crt
 {{- end }}
 - --region={{ .Values.s3.region }}
@@ -25,7 +25,7 @@ readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 5, time
 {{- define "cairn.provisionerMounts" -}}
 - {name: admin-token, mountPath: /etc/cairn/admin-token, readOnly: true}
 - {name: admin-ca, mountPath: /etc/cairn/admin-ca, readOnly: true}
-{{- if include "cairn.caSecret" .Values.s3 }}
+{{- if .Values.s3.caSecret }}
 - {name: s3-ca, mountPath: /etc/cairn/s3-ca, readOnly: true}
 {{- end }}
 {{- end }}
@@ -33,7 +33,7 @@ readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 5, time
 {{- define "cairn.provisionerVolumes" -}}
 - {name: admin-token, secret: {secretName: {{ include "cairn.tokenSecret" . }}, defaultMode: 0400}}
 - {name: admin-ca, secret: {secretName: {{ include "cairn.adminTlsSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}}
-{{- with include "cairn.caSecret" .Values.s3 }}
+{{- with .Values.s3.caSecret }}
 - {name: s3-ca, secret: {secretName: {{ . }}, items: [{key: ca.crt, path: ca.crt}]}}
 {{- end }}
 {{- end }}

@@ -1,11 +1,31 @@
-{{- $name := include "cairn.name" . -}}
+{{- $metadata := include "cairn.metadata" (dict "root" . "component" "gateway") -}}
+{{- $text := include "cairn.configuration" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ $name }}
-  {{- include "cairn.metadata" (dict "root" . "component" "gateway") | nindent 2 }}
+  name: {{ include "cairn.configurationName" . }}
+  {{- $metadata | nindent 2 }}
 data:
   cairn.toml: |
+    {{- $text }}
+{{- if eq .Values.mode "clusters" }}
+---
+# Gateways of 0.7.0 mount this one, and must be able to restart while an upgrade waits. It lacks what they cannot use.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "cairn.name" . }}
+  {{- $metadata | nindent 2 }}
+data:
+  cairn.toml: |
+    {{- regexReplaceAll `\n +(failover|grpc_\w+|https_\w+|plain_text_file) = .*` $text "" }}
+{{- end }}
+
+{{- define "cairn.configurationName" -}}
+{{ include "cairn.name" . }}{{ if eq .Values.mode "clusters" }}-gateway{{ end }}
+{{- end }}
+
+{{- define "cairn.configuration" }}
     data = "/var/lib/cairn/data"
     {{- if eq .Values.mode "clusters" }}
     master_key_file = "/etc/cairn/master-key/master-key"
@@ -61,8 +81,11 @@ data:
     {{- if .passwordSecret }}
     password_file = "/etc/cairn/postgresql/password"
     {{- end }}
-    {{- if include "cairn.caSecret" . }}
+    {{- if .caSecret }}
     ca = "/etc/cairn/postgresql-ca/ca.crt"
+    {{- end }}
+    {{- if eq (.failover | default "") "external" }}
+    failover = "external"
     {{- end }}
     {{- if .watchdog }}
     watchdog = true
@@ -71,8 +94,6 @@ data:
     connection = {{ printf "host=%s port=5432 user=cairn dbname=cairn" (include "cairn.databaseHost" $) | toJson }}
     password_file = "/etc/cairn/postgresql/password"
     ca = "/etc/cairn/postgresql-ca/ca.crt"
-    # For gateways without the witness: a primary stops when it is isolated, and when its instance manager exits.
-    watchdog = true
     {{- end }}
     {{- with .patroni }}
     {{- if .etcd }}
@@ -99,5 +120,15 @@ data:
     {{- if .replication }}
     replication = {{ toJson .replication }}
     {{- end }}
+    {{- if not .masters }}
+    {{- $directory := print "/etc/cairn/zones/" .name }}
+    {{- range list "grpc" "https" }}
+    {{ . }}_ca = "{{ $directory }}/ca.crt"
+    {{ . }}_cert = "{{ $directory }}/gateway.pem"
+    {{ . }}_key = "{{ $directory }}/gateway.pem"
+    {{- end }}
+    plain_text_file = "{{ $directory }}/plain-text"
     {{- end }}
     {{- end }}
+    {{- end }}
+{{- end }}

@@ -38,7 +38,10 @@ spec:
             - operator
             {{- include "cairn.provisionerArgs" $ | nindent 12 }}
             - --lease={{ $name }}
-            - --credentials-overlap-s={{ int64 .operator.credentialsOverlapSeconds }}
+            - --credentials-overlap={{ int64 .operator.credentialsOverlapSeconds }}s
+            {{- if include "cairn.hasSeaweedfs" $ }}
+            - {{ print "--chart-seaweedfs=" (include "cairn.chartSeaweedfs" $) | toJson }}
+            {{- end }}
             {{- if (.cosi).enabled }}
             - --reserve-cosi-names=true
             {{- end }}

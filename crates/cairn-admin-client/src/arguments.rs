@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Confirmation {
     /// Make the change
-    #[arg(long, alias = "confirm")]
+    #[arg(long)]
     pub apply: bool,
     /// Only show what would happen, which is the default
     #[arg(long, conflicts_with = "apply")]

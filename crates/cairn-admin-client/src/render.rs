@@ -99,15 +99,7 @@ pub fn row<const COUNT: usize>(cells: [&str; COUNT]) -> Vec<String> {
 
 /// Formats a number with thousands separators: `1,234`.
 pub fn number(value: u64) -> String {
-    let digits = value.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    indicatif::HumanCount(value).to_string()
 }
 
 /// Formats a count with a singular or plural noun.
@@ -115,17 +107,9 @@ pub fn count(value: u64, one: &str, more: &str) -> String {
     format!("{} {}", number(value), if value == 1 { one } else { more })
 }
 
-/// Formats a size in binary units: `512 B`, `4.5 MiB`.
+/// Formats a size in binary units: `512 B`, `4.50 MiB`.
 pub fn bytes(value: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if value < 1024 {
-        return format!("{value} B");
-    }
-    // Tenths of the unit, rounded down. The multiplication can overflow a u64.
-    let tenths = |unit: usize| (u128::from(value) * 10) >> (10 * (unit + 1));
-    let unit = (0..UNITS.len()).rev().find(|unit| tenths(*unit) >= 10).unwrap_or(0);
-    let tenths = tenths(unit);
-    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+    indicatif::HumanBytes(value).to_string()
 }
 
 /// Formats a duration in whole minutes, hours or days.
@@ -155,7 +139,7 @@ pub fn drain(drain: &cairn_admin_api::Drain) -> String {
     )
 }
 
-/// Formats a table cell: `3, 1.0 KiB`, or `none`.
+/// Formats a table cell: `3, 1.00 KiB`, or `none`.
 pub fn count_and_size(items: u64, size: u64) -> String {
     if items == 0 { "none".to_owned() } else { format!("{}, {}", number(items), bytes(size)) }
 }
@@ -228,8 +212,8 @@ fn zone_findings(zone: &Zone, status: &StoreStatus) -> String {
     for notice in &zone.notices {
         let _ = writeln!(text, "{}: {notice}.", zone.name);
     }
-    for slow in slow_disks(zone) {
-        let _ = writeln!(text, "{}: {slow}", zone.name);
+    for finding in slow_disks(zone).chain(missing_tls(zone)) {
+        let _ = writeln!(text, "{}: {finding}", zone.name);
     }
     for progress in &zone.drains {
         let state = match describe_outage(&status.unavailable_databases) {
@@ -239,6 +223,17 @@ fn zone_findings(zone: &Zone, status: &StoreStatus) -> String {
         let _ = writeln!(text, "{}: {state}", zone.name);
     }
     text
+}
+
+/// The next step for a zone that has not changed over to TLS yet.
+pub fn missing_tls(zone: &Zone) -> Option<String> {
+    zone.awaits_tls.then(|| {
+        format!(
+            "SeaweedFS has no TLS yet. When all gateways are upgraded and `cairn admin zone can-stop {}` succeeds, restart this \
+             zone's servers (docs/operations/kubernetes.md#restart-seaweedfs).",
+            zone.name
+        )
+    })
 }
 
 /// Describes the directories in which a zone keeps the data of earlier incarnations.

@@ -30,20 +30,11 @@ const PREFIXES: &str = "KMGTPE";
 /// `G` and `GB` are powers of 1000, and `Gi` and `GiB` powers of 1024, as in Kubernetes. Case is ignored. A fraction of a byte is
 /// dropped.
 pub fn size(text: &str) -> Result<u64, InvalidValue> {
-    size_or(text, 1)
-}
-
-/// Like [`size`], for an option whose bare numbers count units of `bare_unit` bytes.
-pub fn size_or(text: &str, bare_unit: u64) -> Result<u64, InvalidValue> {
     let invalid = || expected("a size such as 512MiB or 10GB (K, M, G, T are powers of 1000; KiB, MiB, GiB, TiB powers of 1024)");
     let text = text.trim();
     let text = text.strip_prefix('+').unwrap_or(text);
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let factor = if unit.is_empty() {
-        u128::from(bare_unit)
-    } else {
-        size_factor(&unit.trim_start().to_ascii_uppercase()).ok_or_else(invalid)?
-    };
+    let factor = if unit.is_empty() { 1 } else { size_factor(&unit.trim_start().to_ascii_uppercase()).ok_or_else(invalid)? };
     // The number is `digits / scale`, which keeps the arithmetic exact.
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| invalid())?;

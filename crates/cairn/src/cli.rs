@@ -84,7 +84,7 @@ pub enum Command {
     Backup(BackupOptions),
     /// Wrap the keys of a master key file with Vault, or unwrap them
     #[command(after_help = "--help also lists the --vault-* options. `cairn admin master-key` shows and rotates a store's keys.")]
-    #[command(name = "master-key-file", alias = "master-key")]
+    #[command(name = "master-key-file")]
     MasterKey(MasterKeyOptions),
     /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
@@ -175,7 +175,7 @@ pub struct ServeOptions {
     ///
     /// The source lacks everything that was written to the target since. Use it on a target only if the source reports the
     /// migration as complete.
-    #[arg(long, alias = "serve-moved", help_heading = STORE, hide_short_help = true)]
+    #[arg(long, help_heading = STORE, hide_short_help = true)]
     pub serve_migrated: bool,
     /// Serve a restored copy of a PostgreSQL catalog without changing the SeaweedFS clusters
     ///
@@ -552,10 +552,19 @@ pub struct PostgresqlOptions {
     #[arg(value_name = "MODE", default_value = "required", value_parser = choice::<PostgresqlReplication>())]
     #[arg(hide_possible_values = true, hide_short_help = true)]
     pub replication: PostgresqlReplication,
+    /// Who keeps an election from losing writes: gated, or external
+    ///
+    /// With gated, the gateway needs patroni.etcd or cloudnativepg.cluster, and serves only a primary that the promotion gate has
+    /// approved. With external, you declare that someone else is responsible for that, such as a managed service. Waived
+    /// replication implies external.
+    #[arg(id = "postgresql.failover", long = "postgresql-failover", env = "CAIRN_POSTGRESQL_FAILOVER")]
+    #[arg(value_name = "MODE", default_value = "gated", value_parser = choice::<PostgresqlFailover>())]
+    #[arg(hide_possible_values = true, hide_short_help = true)]
+    pub failover: PostgresqlFailover,
     /// Declare that a primary stops by itself when its HA manager dies, as with Patroni's watchdog
     ///
-    /// Use it when the gateway cannot query Patroni's etcd. Without either, orphaned chunks are not collected and compaction is
-    /// off.
+    /// Use it under external failover, when the gateway cannot query Patroni's etcd. Without either, orphaned chunks are not
+    /// collected and compaction is off.
     #[arg(id = "postgresql.watchdog", long = "postgresql-watchdog", env = "CAIRN_POSTGRESQL_WATCHDOG", value_name = "BOOL")]
     #[arg(default_value_t = false, action = ArgAction::Set, value_parser = boolean, hide_short_help = true)]
     pub watchdog: bool,
@@ -610,6 +619,13 @@ pub struct PostgresqlOptions {
 pub enum PostgresqlReplication {
     Required,
     Waived,
+}
+
+/// Who keeps an election from losing writes (P14).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PostgresqlFailover {
+    Gated,
+    External,
 }
 
 /// An Object Ownership mode. The aliases are its names in the S3 API.

@@ -57,7 +57,7 @@ def allow(action: str, resource: str) -> str:
 class KeyTestCase(TestCase):
     def new_key(self, *options: str) -> Any:
         key = admin("key", "create", *options)
-        self.addCleanup(run_admin, "key", "revoke", key["accessKeyId"])
+        self.addCleanup(run_admin, "key", "delete", key["accessKeyId"])
         return key
 
     def bucket_key(self, *options: str) -> Any:
@@ -183,7 +183,7 @@ class TemporaryCredentials(KeyTestCase):
         self.assertAlmostEqual(time.time() + 900, session["Expiration"].timestamp(), delta=60)
         sts = connect("sts", session)
         self.assertEqual(f"arn:aws:sts::{number}:assumed-role/self/test", sts.get_caller_identity()["Arn"])
-        admin("key", "revoke", key["accessKeyId"])
+        admin("key", "delete", key["accessKeyId"])
         self.assert_error(403, "InvalidClientTokenId", sts.get_caller_identity)
         self.assert_error(400, "InvalidToken", connect("s3", session).list_objects_v2, Bucket=self.bucket)
 
@@ -203,7 +203,7 @@ class TemporaryCredentials(KeyTestCase):
         key = admin("key", "create", "--account", number, "--own-buckets")
         self.assertEqual(number, connect("sts", key).get_caller_identity()["Account"])
         self.assertIn("the number of another account", run_admin("account", "create", number).stderr)
-        admin("key", "revoke", key["accessKeyId"])
+        admin("key", "delete", key["accessKeyId"])
         admin("account", "delete", number)
         self.assertNotIn(number, [found["number"] for found in admin("account", "list")["items"]])
 

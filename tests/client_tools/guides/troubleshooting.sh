@@ -30,11 +30,11 @@ set_up() {
     head -c 3145728 /dev/zero > film.mp4
     request "$root" downloads --fail --request PUT
     request "$root" downloads/film.mp4 --fail --upload-file film.mp4
-    cairn admin bucket set-limit downloads --bytes 1MiB
+    cairn admin bucket set downloads --bandwidth 1MiB
     request "$root" photos --fail --request PUT
     aws s3api put-bucket-versioning --bucket photos --versioning-configuration Status=Enabled
     request "$root" photos/cat.jpg --fail --request PUT --data cat
-    reader=$(cairn admin key create --bucket photos --readonly --json |
+    reader=$(cairn admin key create --bucket photos --read-only --json |
         python -c 'import json, sys; print("{accessKeyId}:{secretAccessKey}".format(**json.load(sys.stdin)))')
     repeat "$reader" photos/cat.jpg --request PUT --data dog
 }

@@ -80,7 +80,7 @@ class Restoring(Scenario):
         documented(backups.GUIDE, "start the gateways")
         eventually("the takeover succeeds", lambda: admin("catalog restored"), WAIT_SECONDS)
         release.wait_until_ready()
-        report(admin("audit"))
+        report(admin("data-audit start"))
         report(eventually("the restore has a verdict", self.verdict, 180))
         review = re.search(r"cairn admin (catalog reviewed[^`\n]*)", admin("catalog status"))
         self.assertIsNotNone(review, "garbage collection is not paused")

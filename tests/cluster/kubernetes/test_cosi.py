@@ -48,5 +48,5 @@ class Cosi(Scenario):
                 self.assertRaisesRegex(ClientError, "InvalidAccessKeyId", s3.get_object, **photo)
         kubectl(f"--namespace={cosi.NAMESPACE} delete bucketaccesses,bucketclaims --all")
         cosi.call("DeleteBucket", bucketId=bucket_id)
-        self.assertIn(photo["Bucket"], admin("bucket trash"))
+        self.assertIn(photo["Bucket"], admin("trash list"))
         run("helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--set=cosi.enabled=false")

@@ -155,14 +155,6 @@ class Upgrade(Restoring):
             kubectl(f"rollout undo deployments --selector={release.GATEWAYS}")
         self.assertEqual((instances(), pod_settings(), record()), (old, settings, None))
 
-    def test_from_0_6_0(self) -> None:
-        self.upgrade_with_plugin()
-
-    def test_from_0_5_0(self) -> None:
-        """The catalog of that release lacks the functions that bring back a standby."""
-        self.assertEqual(psql(primary(), "SELECT count(*) FROM pg_proc WHERE proname = 'request_rewind'"), "0")
-        self.upgrade_with_plugin()
-
     def upgrade_with_plugin(self, *options: str) -> None:
         """The plugin's backup continues after the upgrade, which creates the SQL functions."""
         backups.install_plugin()
@@ -179,26 +171,17 @@ class Upgrade(Restoring):
         self.assertLessEqual(set(restarts), {0, 1})
         self.assertNotIn("cloudnativepg.request_rewind", doctor())
 
-    def test_from_0_4_0(self) -> None:
+    def test_from_0_7_0(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""
         backups.configure(released_chart())
         backups.wait_until_restorable("the built-in backup is configured")
-        self.upgrade("stops working with CloudNativePG 1.32")
+        self.upgrade("stops working with CloudNativePG 1.32", f"--set={SAFE}")
         point = self.move_to_plugin()
         objects = self.etags()
         self.write("after-the-point")
         backups.wait_until_restorable("a later write")
         self.restore(f"--stop-store --time {point.isoformat()}")
         self.assertEqual(self.etags(), objects)
-
-    def test_from_0_3_0(self) -> None:
-        self.upgrade("NO BACKUP")
-        backups.enable()
-
-    def test_from_0_1_0(self) -> None:
-        """This upgrade also restarts PostgreSQL."""
-        self.upgrade("NO BACKUP")
-        backups.enable()
 
     def etags(self) -> dict[str, str]:
         pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET)

@@ -7,11 +7,11 @@ from harness.seaweedfs import outdate_dumps
 
 KEYS = [f"object-{number}" for number in range(12)]
 # The three copies of an object take a second.
-SLOW = "--mebibytes-per-second 192KB"
+SLOW = "--bandwidth 192KB"
 
 
 def report(gateway: Gateway) -> Any:
-    return gateway.admin("audit --show")
+    return gateway.admin("data-audit status")
 
 
 def chunks_audited(gateway: Gateway) -> int:
@@ -43,35 +43,35 @@ class Audit(Machine):
     def test_gateways_share_an_audit(self) -> None:
         first, second = self.first, self.serve("second", self.catalog)
         self.assertRegex(second.run("job list").stdout, r"catalog-heartbeat +- +idle")
-        started = first.admin(f"audit --no-wait {SLOW} --settle-seconds 1")["started"]
-        self.assertIn("already running", second.run("audit --no-wait").stderr)
+        started = first.admin(f"data-audit start --no-wait {SLOW} --settle 1s")["started"]
+        self.assertIn("already running", second.run("data-audit start --no-wait").stderr)
         eventually("the audit is done", lambda: report(second)["state"] == "done")
         self.assert_complete(report(second))
         self.assertEqual((report(first), report(first)["started"]), (report(second), started))
         eventually("each chunk is counted once", lambda: chunks_audited(first) + chunks_audited(second) == len(KEYS))
         self.assertNotIn(0, [chunks_audited(first), chunks_audited(second)])
 
-        first.admin("audit --no-wait --mebibytes-per-second 1KB")
-        self.assertEqual(second.admin("audit --stop")["state"], "stopped")
+        first.admin("data-audit start --no-wait --bandwidth 1KB")
+        self.assertEqual(second.admin("data-audit stop")["state"], "stopped")
         self.assertEqual(report(first)["state"], "stopped")
 
         # The gateway that has started an audit leaves in the middle of it.
-        first.admin(f"audit --no-wait {SLOW} --settle-seconds 1")
+        first.admin(f"data-audit start --no-wait {SLOW} --settle 1s")
         eventually("copies are being read", lambda: report(second)["state"] != "objects")
         first.stop()
         eventually("the audit is done", lambda: report(second)["state"] == "done")
         self.assert_complete(report(second))
 
     def test_a_restored_catalog_hides_unreferenced_copies_until_its_review(self) -> None:
-        self.first.admin("audit --no-wait --mebibytes-per-second 1KB")
+        self.first.admin("data-audit start --no-wait --bandwidth 1KB")
         self.output(f"pg_dump '{self.catalog}' > dump.sql")
-        self.first.admin("audit --stop")
+        self.first.admin("data-audit stop")
         # The dump lacks one object, and has another whose chunk is gone.
         self.first.put("later")
         self.first.s3.delete_object(Bucket=BUCKET, Key=KEYS[0])
         eventually(
             "the chunk is deleted",
-            lambda: [zone["listed"] for zone in self.first.admin("audit --settle-seconds 0")["zones"]] == [len(KEYS)] * 3,
+            lambda: [zone["listed"] for zone in self.first.admin("data-audit start --settle 0s")["zones"]] == [len(KEYS)] * 3,
         )
         outdate_dumps(self.clusters)
         self.first.stop()
@@ -81,7 +81,7 @@ class Audit(Machine):
         restored.wait_for("unproven")
         self.assertIn("the catalog was restored", report(restored)["reason"])
 
-        result = restored.run("audit --settle-seconds 1")
+        result = restored.run("data-audit start --settle 1s")
         self.assertEqual(result.returncode, 1, result.stdout)
         self.assertRegex(result.stdout, r"geneva .* unknown +unknown\n")
         self.assertIn("Review the catalog, wait for the next sweep", result.stdout)

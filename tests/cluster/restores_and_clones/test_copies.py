@@ -128,13 +128,13 @@ class Copies(Machine):
             return self.live.admin("zone status")["zones"][zone]
 
         def is_repaired() -> bool:
-            audit = self.live.admin("audit --settle-seconds 1")
+            audit = self.live.admin("data-audit start --settle 1s")
             return audit["zones"][zone]["good"] == audit["chunks"]
 
         eventually("the zone is quarantined", lambda: status().get("quarantinedVolumes"))
         self.assertTrue(all(self.live.has(key) for key in keys))
         if missing := status().get("missingVolumes"):
-            self.live.admin(f"zone give-up-volume {ZONES[zone]} {' '.join(map(str, missing))}")
+            self.live.admin(f"zone abandon-volume {ZONES[zone]} {' '.join(map(str, missing))} --apply")
         eventually("the zone is repaired", is_repaired)
         self.live.assert_intact(*keys)
 

@@ -83,7 +83,7 @@ class Coded(Store):
 
     def assert_whole(self, gateway: Gateway) -> None:
         self.assertEqual(gateway.run("zone wait --timeout 170s").returncode, 0)
-        audit = gateway.admin("audit --settle-seconds 1")
+        audit = gateway.admin("data-audit start --settle 1s")
         self.assertEqual(
             [zone["absent"] + zone["damaged"] + zone["unread"] for zone in audit["zones"]],
             [0, 0, 0],
@@ -266,14 +266,14 @@ class Clustered(Coded):
             lambda: "on no reachable server" in str(self.zone().get("notices")),
         )
         for volume in volumes:
-            gateway.run(f"zone give-up-volume geneva {volume}")
+            gateway.run(f"zone abandon-volume geneva {volume} --apply")
         lost.erase()
         lost.start()
         for number in (4, 5):
             add_server(lost, f"lucerne-{number}")
         eventually(
             "the zone is replaced",
-            lambda: gateway.run("zone replace lucerne --confirm").returncode == 0,
+            lambda: gateway.run("zone replace lucerne --apply").returncode == 0,
             600,
         )
         eventually(
@@ -360,7 +360,7 @@ class Clustered(Coded):
             "the clusters are taken over",
             lambda: gateway.run("catalog restored").returncode == 0,
         )
-        self.assertEqual(gateway.admin("audit --settle-seconds 1")["chunksWithoutCopy"], 9)
+        self.assertEqual(gateway.admin("data-audit start --settle 1s")["chunksWithoutCopy"], 9)
         review = gateway.run("catalog status").stdout.splitlines()[-1].strip().removeprefix("cairn admin ")
         self.assertIn("needs no review", gateway.run(review).stdout)
 

@@ -27,19 +27,19 @@ class Repair(Store):
         server, keys = self.with_data_on_a_second_server(2)
         gateway = self.gateways[0]
         for command, message in [
-            ("geneva 127.0.0.1:1", "It knows 127.0.0.1:"),
-            (f"genf {server.http}", "there is no zone"),
-            (f"geneva {server.http} --cancel", "is not being drained"),
-            (f"gland 127.0.0.1:{self.clusters[1].volume_port}", "Add a server first"),
+            ("drain geneva 127.0.0.1:1", "It knows 127.0.0.1:"),
+            (f"drain genf {server.http}", "there is no zone"),
+            (f"undrain geneva {server.http}", "is not being drained"),
+            (f"drain gland 127.0.0.1:{self.clusters[1].volume_port}", "Add a server first"),
         ]:
-            result = gateway.run(f"zone drain {command}")
+            result = gateway.run(f"zone {command}")
             self.assertEqual(
                 (result.returncode, message in result.stderr), (1, True), result.stderr
             )
-        for option in ["", "--cancel", "", ""]:
+        for verb in ["drain", "undrain", "drain", "drain"]:
             self.assertEqual(
                 gateway.run(
-                    f"zone drain geneva http://{server.http}/ {option}"
+                    f"zone {verb} geneva http://{server.http}/"
                 ).returncode,
                 0,
             )
@@ -82,7 +82,7 @@ class Repair(Store):
             lambda: "on no reachable server" in str(self.zone().get("notices")),
         )
         for volume in volumes:
-            gateway.run(f"zone give-up-volume geneva {volume}")
+            gateway.run(f"zone abandon-volume geneva {volume} --apply")
         eventually(
             "copies were made",
             lambda: gateway.admin("zone status")["repair"]["copiesMade"] > 0,
@@ -105,7 +105,7 @@ class Repair(Store):
         lost.start()
         eventually(
             "the zone is replaced",
-            lambda: gateways[0].run("zone replace lucerne --confirm").returncode == 0,
+            lambda: gateways[0].run("zone replace lucerne --apply").returncode == 0,
         )
         started = time.monotonic()
         eventually(

@@ -177,7 +177,7 @@ def test_a_restore_of_the_first_database_keeps_the_safer_values(store: Store, re
         return [drain["server"] for drain in store.gateway.admin("zone status")["zones"][0].get("drains", [])]
 
     fill(store.s3, "first")
-    store.gateway.succeeds(f"zone drain geneva {retired.http} --cancel")
+    store.gateway.succeeds(f"zone undrain geneva {retired.http}")
     eventually("no database has the drain", lambda: drains() == [])
     prefer(store, "scrub", "compaction")
     dump = store.dump(0)

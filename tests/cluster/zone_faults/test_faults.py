@@ -22,11 +22,11 @@ class Pairs(Store):
         volumes = self.missing(self.geneva)
         server.start()
 
-        impact = self.gateway.admin(f"zone give-up-volume geneva {volumes} --dry-run")["impact"]
+        impact = self.gateway.admin(f"zone abandon-volume geneva {volumes} --dry-run")["impact"]
         self.assertEqual(impact["unreadable"]["chunks"], 0)
         self.assertGreaterEqual(impact["atRisk"]["bytes"], 4 * SIZES["coded"] + SIZES["replicated"])
         self.assertEqual(self.missing(self.geneva), volumes, "the dry run has declared volumes lost")
-        self.assertIn("unreadable if one more zone fails", self.succeeds(f"zone give-up-volume geneva {volumes}"))
+        self.assertIn("unreadable if one more zone fails", self.succeeds(f"zone abandon-volume geneva {volumes} --apply"))
         self.replace(self.lucerne)
         self.assert_recovered()
 
@@ -57,7 +57,7 @@ class Pairs(Store):
         self.assert_readable()
         eventually("the rollback is noticed", lambda: self.state(self.gland).get("quarantinedVolumes"))
         if self.state(self.gland).get("missingVolumes"):
-            self.succeeds(f"zone give-up-volume gland {self.missing(self.gland)}")
+            self.succeeds(f"zone abandon-volume gland {self.missing(self.gland)} --apply")
         # The option saves the two minutes until the volumes are released.
         self.replace(self.lucerne, "--accept-data-loss")
         eventually("lucerne is rebuilt", lambda: self.state(self.lucerne).get("chunks", {}).get("count", 0) >= 10 + 3 * 3)
@@ -95,16 +95,16 @@ class Pairs(Store):
         erased.erase()
         volumes = self.missing(self.geneva)
         erased.start()
-        self.succeeds(f"zone give-up-volume geneva {volumes}")
+        self.succeeds(f"zone abandon-volume geneva {volumes} --apply")
         stopped.stop()
-        checksums, command = stopped.checksums(), f"zone give-up-volume gland {self.missing(self.gland)}"
+        checksums, command = stopped.checksums(), f"zone abandon-volume gland {self.missing(self.gland)}"
         self.assertNotIn("reads use the other zones", self.status_text())
 
-        for option in ["", "--dry-run"]:
+        for option in ["--apply", "--dry-run"]:
             self.fails(f"{command} {option}", "would be unreadable", "--accept-data-loss", "Nothing was changed")
         impact = self.gateway.admin(f"{command} --dry-run --accept-data-loss")["impact"]
         self.assertGreaterEqual(impact["unreadable"]["bytes"], 4 * SIZES["coded"] + SIZES["replicated"])
-        self.assertNotIn("is restoring", self.succeeds(f"{command} --accept-data-loss"))
+        self.assertNotIn("is restoring", self.succeeds(f"{command} --apply --accept-data-loss"))
         self.succeeds("job resume repair")
         self.assertEqual([self.is_readable(key) for key in ["inline-0", "replicated-0", "coded-0"]], [True, False, False])
         eventually("the loss is reported", lambda: self.status()["repair"]["chunksWithoutCopy"] > 0)
@@ -126,7 +126,7 @@ class Pairs(Store):
         self.geneva.stop()
         eventually("a minute has passed", lambda: "geneva is not healthy" in self.gateway.run("zone replace lucerne").stderr)
         self.gland.stop()
-        self.fails("zone replace lucerne --confirm", "4 chunks (1200000 bytes) would be unreadable", "--accept-data-loss")
+        self.fails("zone replace lucerne --apply", "4 chunks (1200000 bytes) would be unreadable", "--accept-data-loss")
         self.geneva.start()
         self.gland.start()
         eventually("two zones are back", lambda: self.gateway.phases()[:2] == ["serving"] * 2)
@@ -179,7 +179,7 @@ class Volumes(Store):
 
         eventually("the volumes are sealed", is_sealed, 200)
         # The catalog records the seals before the next probe ends, which any dry run waits for.
-        self.fails("zone give-up-volume gland 9999 --dry-run", "is not missing")
+        self.fails("zone abandon-volume gland 9999 --dry-run", "is not missing")
         self.lucerne.erase()
         for server in self.gland.servers:
             server.stop()
@@ -201,7 +201,7 @@ class Volumes(Store):
         self.replace(self.lucerne)
         # A volume that was still unused in the snapshot has lost its first seal too, so it counts as missing.
         if self.state(self.gland).get("missingVolumes"):
-            self.succeeds(f"zone give-up-volume gland {self.missing(self.gland)}")
+            self.succeeds(f"zone abandon-volume gland {self.missing(self.gland)} --apply")
         self.assert_recovered()
 
     def test_the_figures_cover_all_catalog_databases(self) -> None:
@@ -215,11 +215,11 @@ class Volumes(Store):
         self.succeeds("zone wait --timeout 120s")
         self.lucerne.servers[0].erase()
         eventually("the master has noticed", self.lucerne.is_up)
-        self.fails("zone give-up-volume lucerne 9999 --dry-run", "is not missing")
-        for command in [f"give-up-volume lucerne {self.missing(self.lucerne)}", "replace lucerne"]:
+        self.fails("zone abandon-volume lucerne 9999 --dry-run", "is not missing")
+        for command in [f"abandon-volume lucerne {self.missing(self.lucerne)}", "replace lucerne"]:
             eventually("it is allowed", lambda command=command: self.gateway.run(f"zone {command} --dry-run").returncode == 0)
             self.assertEqual(self.gateway.admin(f"zone {command} --dry-run")["impact"]["degraded"]["chunks"], len(buckets))
-        self.succeeds("zone replace lucerne --confirm")
+        self.succeeds("zone replace lucerne --apply")
         self.lucerne.servers[0].start()
         self.assert_recovered()
         self.assertTrue(all(self.gateway.has("key", bucket) for bucket in buckets))
@@ -248,7 +248,7 @@ class Volumes(Store):
         self.succeeds("job pause repair")
         self.geneva.corrupt("replicated-0")
         self.gland.corrupt("replicated-0")
-        self.fails("audit --settle-seconds 1")
+        self.fails("data-audit start --settle 1s")
         self.gateway.kill()
         self.gateway = self.start_gateway("geneva")
         self.gateway.wait_for("serving")
@@ -269,7 +269,7 @@ class Volumes(Store):
             zone.corrupt("replicated-1")
             zone.corrupt("replicated-2")
         self.output(f"psql '{self.database}' -c 'SET search_path = cairn, public' -c 'DELETE FROM inline_bodies'")
-        self.fails("audit --settle-seconds 1")
+        self.fails("data-audit start --settle 1s")
 
         def listed() -> list[tuple[str, str | None]]:
             return [(loss["key"], loss.get("uploadId")) for loss in self.gateway.admin("loss list")["items"]]
@@ -355,7 +355,7 @@ class Drains(Store):
         volumes = self.missing(self.lucerne)
         self.assertGreater(self.metric('cairn_zone_unhealthy_volumes{zone="lucerne",state="missing"}'), 0)
         self.assertRegex(self.doctor().stdout, r"PROBLEM +Zone lucerne: .* on no reachable")
-        self.fails(f"zone give-up-volume lucerne {volumes}", "4 chunks (6000000 bytes) would be unreadable")
+        self.fails(f"zone abandon-volume lucerne {volumes} --apply", "4 chunks (6000000 bytes) would be unreadable")
         started = time.monotonic()
         self.assertFalse(self.is_readable("coded-0"))
         self.assertLess(time.monotonic() - started, 25, "the read has waited for the whole request timeout")
@@ -364,7 +364,7 @@ class Drains(Store):
         self.gland.servers[0].start()
         eventually("gland is complete", lambda: self.gland.is_up() and "notices" not in self.state(self.gland))
         self.succeeds("job pause repair")
-        self.succeeds(f"zone give-up-volume lucerne {volumes}")
+        self.succeeds(f"zone abandon-volume lucerne {volumes} --apply")
         eventually("the lost volumes are scanned", lambda: self.quarantine_job(self.lucerne)["counts"].get("quarantine_scans"))
         self.gland.servers[0].stop()
         stopped.start()
@@ -380,7 +380,7 @@ class Drains(Store):
         self.assertIn("Classes set to accept shared disks: GLACIER", self.succeeds(f"{command} --accept-shared-disks"))
         self.fails("zone wait --timeout 1s", "is being drained")
         eventually("the shards have moved", lambda: self.bytes_drained() >= 4 * 300_000)
-        self.succeeds(f"{command} --cancel")
+        self.succeeds(command.replace("drain", "undrain"))
         self.fails("zone wait --timeout 1s", "it is unknown whether they share a disk")
         self.succeeds("job resume storage-classes")
         self.assertIn("have shards that share a disk", self.succeeds("zone wait --timeout 90s"))

@@ -206,7 +206,7 @@ class Store(Machine):
         """Replaces an erased zone as soon as that is allowed, and starts its new cluster."""
         command = f"zone replace {zone.name} {options}"
         eventually(f"{zone.name} can be replaced", lambda: self.gateway.run(command).returncode == 0, 300)
-        self.succeeds(f"{command} --confirm")
+        self.succeeds(f"{command} --apply")
         zone.start()
 
     def is_readable(self, key: str) -> bool:
@@ -223,6 +223,6 @@ class Store(Machine):
     def assert_recovered(self) -> None:
         """Checks that the store becomes healthy, and that it then has every copy and shard."""
         self.succeeds("zone wait --timeout 280s")
-        audit = self.gateway.admin("audit --settle-seconds 1")
+        audit = self.gateway.admin("data-audit start --settle 1s")
         self.assertEqual([zone["absent"] + zone["damaged"] + zone["unread"] for zone in audit["zones"]], [0, 0, 0], audit)
         self.assert_readable()

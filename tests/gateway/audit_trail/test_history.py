@@ -136,7 +136,7 @@ class History(Trail):
         self.put("old/report")
         rule = {"Status": "Enabled", "Filter": {"Prefix": "old/"}, "Expiration": {"Days": 1}}
         rules = {"Rules": [rule | {"NoncurrentVersionExpiration": {"NoncurrentDays": 1}}]}
-        self.admin(f"bucket config set data lifecycle {self.saved('rules', rules)}")
+        self.admin(f"lifecycle set data --rules {self.saved('rules', rules)} --apply")
         eventually("the key is gone", lambda: len(self.history("data", "--key", "old/report")["items"]) == 3)
 
         results = ["marker-removed", "deleted", "marker-added"]

@@ -49,10 +49,10 @@ class Logs(Trail):
         for target, prefix in [("logs", ""), ("logs", "team"), ("logs", "team/"), ("logs", "team/secret/a"), ("missing", "")]:
             self.assertEqual(error_of(lambda place=(target, prefix): enable(limited, "data", *place)), DENIED, prefix)
         enable(limited, "data", prefix="team/a/")
-        self.admin(f"key revoke {key['accessKeyId']}")
+        self.admin(f"key delete {key['accessKeyId']}")
 
         document = self.saved("logging", {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "b/"}})
-        self.assertNotEqual(self.as_tenant(f"bucket config set data logging {document}").returncode, 0)
+        self.assertNotEqual(self.as_tenant(f"bucket set data --logging {document}").returncode, 0)
         shown = acme.s3.get_bucket_logging(Bucket="data")["LoggingEnabled"]
         self.assertEqual(shown, {"TargetBucket": "logs", "TargetPrefix": "team/a/"})
         enable(other.s3, "data")
@@ -228,17 +228,17 @@ class Logs(Trail):
             self.s3.head_bucket(Bucket="data")
             eventually("the line is lost", lambda: self.metric('cairn_bucket_log_lines_lost_total{cause="refused"}') == count)
 
-        self.admin("bucket set-quota logs --size 1KiB")
+        self.admin("bucket set logs --size 1KiB")
         lose_one(1)
         self.admin("bucket delete logs")
         self.s3.create_bucket(Bucket="logs")
         lose_one(2)
         self.assertEqual(keys_in(self.s3), [])
-        self.assertIn("The target bucket was deleted", self.admin("bucket config get data logging"))
+        self.assertIn("The target bucket was deleted", self.admin("bucket show data --document logging"))
         self.gateway.wait_for_log("refuses server access logs.*data.*logs")
 
         document = json.dumps({"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": ""}})
-        self.output('echo "$DOCUMENT" | cairn admin --data new bucket config set data logging -', DOCUMENT=document)
+        self.output('echo "$DOCUMENT" | cairn admin --data new bucket set data --logging -', DOCUMENT=document)
         self.s3.head_bucket(Bucket="data")
         eventually("the new target gets lines", lambda: keys_in(self.s3))
 

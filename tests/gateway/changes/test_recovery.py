@@ -76,7 +76,7 @@ class Recovery(Changing):
         self.admin(f"remote add offsite --s3 {destination.url} --credentials offsite.ini --allow 'acme=acme-*'")
         self.as_tenant()
         versioned(self.s3, BUCKET, ObjectLockEnabledForBucket=True)
-        self.admin(f"bucket config set {BUCKET} replication rules.json --tenant acme")
+        self.admin(f"bucket set {BUCKET} --replication rules.json --tenant acme")
 
         # The ordinary keys come first, so that they win each conflict of names.
         choices = random.Random(SEED)

@@ -209,7 +209,7 @@ class Replication(Changing):
         (self.directory / "rules.json").write_text(
             json.dumps(replication("far", "data", ExistingObjectReplication={"Status": "Enabled"}))
         )
-        self.admin("bucket config set data replication rules.json")
+        self.admin("bucket set data --replication rules.json")
         self.admin("replication wait data")
         self.assertEqual(contents(other.s3, "data"), contents(self.s3, "data"))
         self.assertEqual(len(other.s3.list_object_versions(Bucket="data")["Versions"]), count + 1)

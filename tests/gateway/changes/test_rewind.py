@@ -74,9 +74,9 @@ class Rewind(Changing):
 
         # The quota interrupts the rewind. With --resume, it leaves alone the key that was written meanwhile.
         def interrupt() -> None:
-            self.admin("bucket set-quota data --size 1")
+            self.admin("bucket set data --size 1")
             self.refused(f"bucket rewind data --to {to} --apply", "--resume")
-            self.admin("bucket set-quota data")
+            self.admin("bucket set data --size none")
 
         interrupt()
         self.put("b/other", b"newer")

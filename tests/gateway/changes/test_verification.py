@@ -177,9 +177,9 @@ class Verification(Changing):
         self.pair(Minio(self))
         self.put("sealed", os.urandom(5 << 20), ServerSideEncryption="AES256")
         self.admin("replication wait data")
-        self.admin("bucket set-limit data --bytes 256KiB")
+        self.admin("bucket set data --bandwidth 256KiB")
         started = time.monotonic()
-        self.assertIn("Read the data of 1 of 1 version (5.0 MiB)", self.admin("replication verify data --read-data"))
+        self.assertIn("Read the data of 1 of 1 version (5.00 MiB)", self.admin("replication verify data --read-data"))
         self.assertGreater(time.monotonic() - started, 16)
 
     def test_minio(self) -> None:

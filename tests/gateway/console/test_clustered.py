@@ -166,5 +166,5 @@ class People(PersonTest):
         key = self.create_key("*", "administer")
         self.assertIn(key[0], self.send("/admin/keys", url=second).text)
         self.assertEqual(200, self.send("/buckets/results", url=second).status)
-        self.gateway.admin("key", "revoke", self.page.locator("body").get_attribute("data-identity"))
+        self.gateway.admin("key", "delete", self.page.locator("body").get_attribute("data-identity"))
         eventually("the session has ended", lambda: self.send("/buckets/results", url=second).status == 303)

@@ -21,7 +21,7 @@ class Pages(BrowserTest):
         gateway, url = self.gateway, "/buckets/shared"
         gateway.bucket("shared", "team/a", "secret")
         gateway.admin("tenant", "create", "other")
-        reader = gateway.key("--bucket=shared", "--readonly")
+        reader = gateway.key("--bucket=shared", "--read-only")
         scoped = gateway.key("--bucket=shared", "--prefix=team/")
         foreign = gateway.key("--tenant=other", "--whole-tenant")
 

@@ -15,7 +15,7 @@ from playwright.sync_api import expect
 
 TOKEN = secrets.token_hex(32)
 TABS = ["Objects", "Access", "Lifecycle", "Settings", "Activity"]
-# The sections. Release 0.6.0 had a tab at each of these addresses.
+# The sections.
 PATHS = ["", "/sizes", "/uploads", "/access", "/lifecycle", "/cors", "/website", "/notification", "/replication"]
 PATHS += ["/settings", "/history", "/requests"]
 DENY = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::BUCKET/hidden"}
@@ -69,7 +69,7 @@ class Bucket:
         self.url, self.admin_url = f"/buckets/{name}", f"/admin/buckets/{tenant}/{name}"
 
     def reader(self) -> dict[str, str]:
-        return gateway().key(f"--tenant={self.tenant}", f"--bucket={self.name}", "--readonly")
+        return gateway().key(f"--tenant={self.tenant}", f"--bucket={self.name}", "--read-only")
 
     def setting(self, operation: str) -> str:
         try:
@@ -213,13 +213,6 @@ class Authority(unittest.TestCase):
         administrator.send("/admin/sign-out", {})
         self.assertEqual(403, reader.send(f"{bucket.url}/history", None, both(reader, administrator, "lead@team")).status)
 
-    def test_earlier_addresses_lead_to_their_tabs(self) -> None:
-        session, url = gateway().administrator(), "/admin/buckets/team/logs"
-        pages = ["", "?prefix=a%2F", "/sizes", "/uploads", "/object?key=a", "/content?key=a", "/zip"]
-        for old, new in [*((f"/objects{page}", page) for page in pages), ("?edit=0", "/lifecycle?edit=0")]:
-            response = session.send(url + old)
-            self.assertEqual((303, url + new), (response.status, response.headers["location"]))
-
     def test_only_an_administrator_sees_the_keys_of_a_bucket(self) -> None:
         bucket, namesake = Bucket("keyed"), Bucket("keyed", "rival")
         own, unrelated = bucket.reader(), gateway().key("--tenant=team", "--bucket=logs")
@@ -234,7 +227,7 @@ class Authority(unittest.TestCase):
 
     def test_a_bucket_says_what_manages_it(self) -> None:
         manual, operated, session = Bucket("manual"), Bucket("operated"), Session(gateway(), {"token": TOKEN})
-        gateway().key("--tenant=team", "--bucket=operated", "--description=Kubernetes team/operated (1234)")
+        gateway().operator_key("team", "operated")
         declared = Bucket("declared")
         declare(declared, {})
         for bucket, expected in [(manual, []), (operated, ["The operator"]), (declared, ["A manifest"])]:
@@ -341,7 +334,7 @@ class Tabs(BrowserTest):
         self.page.goto(f"{bucket.url}/settings")
         self.fill({"Size": "2 GiB"})
         self.save("Save quota")
-        expect(self.page.locator("#bucket")).to_contain_text("2 objects · 16 B of 2.0 GiB")
+        expect(self.page.locator("#bucket")).to_contain_text("2 objects · 16 B of 2.00 GiB")
         expect(self.page.locator("main :is(button, fieldset):disabled:visible")).to_have_count(0)
         self.check_page("bucket-both-settings")
         self.save("Sign out administrator")

@@ -270,10 +270,10 @@ class Move(BrowserTest):
     def test_a_rate_limit_only_slows_a_move_down(self) -> None:
         names = [f"{number:02}" for number in range(20)]
         self.gateway.bucket("metered", *[f"a/{name}" for name in names])
-        self.gateway.admin("bucket", "set-limit", "metered", "--requests=20")
+        self.gateway.admin("bucket", "set", "metered", "--requests=20")
         form = {"folder": "a/", "name": "b", "apply": "on"}
         self.assertIn("20 objects (140 B) renamed", Session(self.gateway, ROOT).send("/buckets/metered/bulk/rename", form).text)
-        self.gateway.admin("bucket", "set-limit", "metered", "--none")
+        self.gateway.admin("bucket", "set", "metered", "--requests=none")
         self.assertEqual([f"b/{name}" for name in names], self.gateway.keys("metered"))
 
     def test_a_move_that_cannot_delete_reports_its_copies(self) -> None:
@@ -369,7 +369,7 @@ class Uploads(BrowserTest):
         for link in ["elsewhere", "Incomplete uploads", "Objects"]:
             self.follow(link)
         self.page.go_back()
-        expect(self.row("abandoned")).to_contain_text("2.0 KiB")
+        expect(self.row("abandoned")).to_contain_text("2.00 KiB")
         self.check_page("incomplete-uploads")
         self.click("Abort", self.row("abandoned"), confirm=True)
         self.sees("Upload aborted")

@@ -38,7 +38,7 @@ class TemporaryKeys(unittest.TestCase):
             self.assertEqual(403, session.send(f"{url}/{change}", form).status, change)
         self.assertEqual(403, gateway.administrator().send(content).status)
         self.assertEqual(303, session.send("/buckets/opened").status)
-        gateway.admin("key", "revoke", key["accessKeyId"])
+        gateway.admin("key", "delete", key["accessKeyId"])
         eventually("the bucket is closed", lambda: session.send(content).status == 403)
 
         for end in [f"{url}/close", "/admin/buckets/default/unopened/open", "/admin/sign-out"]:
@@ -217,7 +217,7 @@ class Tasks(BrowserTest):
         self.check_page("closed-bucket")
         self.save("Open read-only")
         self.assertEqual(["video/", "a", "small/"], self.names())
-        expect(self.row("video/").get_by_role("cell")).to_have_text(["video/", "2", "7 B", "2.0 KiB"])
+        expect(self.row("video/").get_by_role("cell")).to_have_text(["video/", "2", "7 B", "2.00 KiB"])
         self.check_page("folder-sizes")
         self.follow("video/")
         self.assertEqual(["raw/", "c"], self.names())
@@ -242,7 +242,7 @@ class Tasks(BrowserTest):
         gateway, name = self.gateway, "<img src=x>"
         gateway.bucket("watched")
         gateway.put("watched", name, body=bytes(3 << 20))
-        gateway.admin("bucket", "set-limit", "watched", "--bytes=1MiB")
+        gateway.admin("bucket", "set", "watched", "--bandwidth=1MiB")
         self.sign_in_as_administrator()
         self.page.goto("/admin/buckets/default/watched")
         self.open_tab("Activity", "Requests")
@@ -250,7 +250,7 @@ class Tasks(BrowserTest):
         gateway.s3.list_buckets()
         gateway.read("watched", name)
         fetch(f"{gateway.endpoint}/watched/private")
-        expect(self.row(name)).to_contain_text("The bucket is limited to 1.0 MiB per second")
+        expect(self.row(name)).to_contain_text("The bucket is limited to 1.00 MiB per second")
         expect(self.row(name).locator(".number small").first).to_contain_text("Rate limit")
         expect(self.row("watched/private")).to_contain_text("AccessDenied")
         self.sees("Watching: 2 requests")

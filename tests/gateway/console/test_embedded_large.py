@@ -97,7 +97,7 @@ class Large(BrowserTest):
             others = [start() for _ in range(3)]
             self.page.goto("/buckets/disks?prefix=all/")
             self.click("Download ZIP")
-            self.sees("15 objects (5.0 GiB)")
+            self.sees("15 objects (5.00 GiB)")
             with self.page.expect_download() as download:
                 self.front().get_by_role("link", name="Download").click()
             self.assertFalse(has_free_slot())

@@ -75,7 +75,7 @@ class Moves(BrowserTest):
         key, s3 = self.tenant("movers", "reels")
         for name, size in [("large", 3 * MIB), *[(f"clips/{number}", MIB) for number in range(3)]]:
             s3.put_object(Bucket="reels", Key=name, Body=bytes(size))
-        self.gateway.admin("tenant", "set-quota", "movers", "--size=7MiB")
+        self.gateway.admin("tenant", "set", "movers", "--size=7MiB")
         session = Session(self.gateway, key)
         eventually("the quota applies", lambda: "quota" in bulk(session, "reels", "rename", object="large", name="huge"))
         self.sign_in("/buckets/reels", key)
@@ -111,8 +111,8 @@ class Moves(BrowserTest):
         self.gateway.bucket("roomy", "a/1", "a/2")
         self.gateway.bucket("cramped")
         session = Session(self.gateway, ROOT)
-        for quota, reason in [("--size=10B", "no room for 14 B"), ("--objects=1", "too few objects")]:
-            self.gateway.admin("bucket", "set-quota", "cramped", quota)
+        for quota, reason in [("--size=10B", "no room for 14 B"), ("--size=none --objects=1", "too few objects")]:
+            self.gateway.admin("bucket", "set", "cramped", *quota.split())
             eventually(
                 "the quota applies", lambda reason=reason: reason in bulk(session, "roomy", "move", folder="a/", bucket="cramped")
             )

@@ -94,7 +94,7 @@ class People(PersonTest):
         ]:
             self.assertEqual(status, self.send(path, form).status, path)
         # Revoking the session key ends the session at once, and the next sign-in gets a new one.
-        self.gateway.admin("key", "revoke", self.page.locator("body").get_attribute("data-identity"))
+        self.gateway.admin("key", "delete", self.page.locator("body").get_attribute("data-identity"))
         self.assertEqual([303, 303], [self.send(path).status for path in ["/", "/admin/keys"]])
         # A new name at the provider leads to the same account.
         identity, provider = self.page.locator("body").get_attribute("data-identity"), deployment()[0]

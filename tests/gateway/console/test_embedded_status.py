@@ -136,7 +136,7 @@ class Status(BrowserTest):
         self.page.goto(gateway.admin("console")["url"])
         self.sees("0 B of 97")
         self.assertIn("Rebuilding", self.page.get_by_label("Zone gland").inner_text())
-        gateway.admin("audit", "--no-wait", "--settle-seconds=0")
+        gateway.admin("data-audit", "start", "--no-wait", "--settle=0s")
         self.follow("Data audit")
         self.sees("1 version cannot be read in full")
         self.assertIn("photos", self.row("<b>lost</b>").inner_text())

@@ -57,7 +57,7 @@ def listed(*command: str) -> list[Any]:
 
 
 def foreign_state() -> list[list[Any]]:
-    return [listed("key", "list", "--tenant=foreign"), listed("bucket", "list", "--tenant=foreign"), listed("bucket", "trash")]
+    return [listed("key", "list", "--tenant=foreign"), listed("bucket", "list", "--tenant=foreign"), listed("trash", "list")]
 
 
 def usage_command(of: Gateway, first: str, last: str, by: str) -> bytes:
@@ -75,7 +75,7 @@ class Tenants(BrowserTest):
         store = self.gateway.administrator()
         created = listed("bucket", "list", "--tenant=foreign")[1]["created"]
         store.send("/admin/buckets/trash", {"tenant": "foreign", "id": "foreign-trashed", "created": created})
-        [trashed] = [bucket["id"] for bucket in listed("bucket", "trash") if bucket["tenant"] == "foreign"]
+        [trashed] = [bucket["id"] for bucket in listed("trash", "list") if bucket["tenant"] == "foreign"]
         before = foreign_state()
         # Valid bodies, so that only the caller's authority can refuse a request.
         grants = {"grants": [{"scope": "tenant", "access": "read"}]}
@@ -133,8 +133,8 @@ class Tenants(BrowserTest):
         self.sees("own-data")
         self.assertNotIn("foreign", self.page.content())
         expect(self.button("Quota")).to_have_count(0)
-        self.gateway.admin("tenant", "set-quota", "own", f"--buckets={len(self.names())}")
-        self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own")
+        self.gateway.admin("tenant", "set", "own", f"--buckets={len(self.names())}")
+        self.addCleanup(self.gateway.admin, "tenant", "set", "own", "--buckets=none")
         self.save("Delete", self.row("own-data"), confirm=True)
         self.click("Create bucket")
         self.fill({"Name": "replacement"})
@@ -180,7 +180,7 @@ class Tenants(BrowserTest):
         self.follow("Tenants")
         self.click("Delete", self.row("chosen"), confirm=True)
         self.sees(f"still has the key {key['accessKeyId']}")
-        self.gateway.admin("key", "revoke", key["accessKeyId"])
+        self.gateway.admin("key", "delete", key["accessKeyId"])
         self.assertIn("chosen", self.names())
         self.save("Delete", self.row("chosen"), confirm=True)
         self.assertNotIn("chosen", self.names())
@@ -190,7 +190,7 @@ class Tenants(BrowserTest):
         self.gateway.tenant("paying", "files")
         key = self.gateway.key("--tenant=paying", "--whole-tenant")
         self.gateway.client(key["key"], key["secret"]).put_object(Bucket="files", Key="data", Body=bytes(3 << 20))
-        self.gateway.admin("tenant", "set-quota", "paying", "--size=10MiB", "--buckets=7")
+        self.gateway.admin("tenant", "set", "paying", "--size=10MiB", "--buckets=7")
         for name, options in [("late", ["--read-only"]), ("unpaid", [])]:
             self.gateway.admin("tenant", "create", name)
             self.gateway.admin("tenant", "suspend", name, *options)
@@ -199,7 +199,7 @@ class Tenants(BrowserTest):
         self.sign_in_as_administrator()
         self.follow("Tenants")
         expect(self.row("leaving")).to_contain_text(re.compile(r"Suspended\s+To be deleted on \d{4}-\d\d-\d\d"))
-        expect(self.row("paying").get_by_role("cell")).to_contain_text(["Active", "3.0 MiB of 10.0 MiB", "7"])
+        expect(self.row("paying").get_by_role("cell")).to_contain_text(["Active", "3.00 MiB of 10.00 MiB", "7"])
         expect(self.row("late")).to_contain_text("Read-only")
         expect(self.row("unpaid")).to_contain_text("Suspended")
         self.check_page("tenant-states")
@@ -299,7 +299,7 @@ class Tenants(BrowserTest):
         self.click("Purge", self.row("obsolete"))
         self.sees("Delete obsolete of the tenant purger now")
         self.click("Cancel")
-        self.assertIn(trashed["id"], [bucket["id"] for bucket in listed("bucket", "trash")])
+        self.assertIn(trashed["id"], [bucket["id"] for bucket in listed("trash", "list")])
         self.save("Purge", self.row("obsolete"), confirm=True)
         expect(self.row("obsolete")).to_have_count(0)
         self.assertEqual(404, call("POST", f"/v1/trash/{trashed['id']}/restore", {}, "purger")[0])
@@ -326,7 +326,7 @@ class Tenants(BrowserTest):
             self.gateway.admin, f"--admin-endpoint={endpoint}", "--token-file=tenant-tokens", f"--ca-cert={CA}"
         )
         key = run("key", "create", "--whole-tenant")
-        narrowed = run("key", "narrow", key["accessKeyId"], "--bucket=own-data", "--readonly")
+        narrowed = run("key", "narrow", key["accessKeyId"], "--bucket=own-data", "--read-only")
         self.assertEqual(
             ("own", [{"scope": "bucket", "bucket": "own-data", "access": "read"}]), (key["tenant"], narrowed["grants"])
         )
@@ -353,12 +353,12 @@ class Tenants(BrowserTest):
         s3.put_object(Bucket="large", Key="data", Body=bytes(2000))
         written = datetime.now(UTC).isoformat(timespec="milliseconds")
         restore = f"/v1/trash/{call('POST', '/v1/buckets/large/trash', {})[1]['id']}/restore"
-        self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
+        self.gateway.admin("tenant", "set", "own", "--size=1kB")
         self.assertIn("does not fit in the size quota", call("POST", restore, {})[1]["message"])
-        self.gateway.admin("tenant", "set-quota", "own", "--size=1GB")
+        self.gateway.admin("tenant", "set", "own", "--size=1GB")
         self.assertEqual(200, call("POST", restore, {})[0])
-        self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own", "--size=1GB")
-        self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
+        self.addCleanup(self.gateway.admin, "tenant", "set", "own", "--size=1GB")
+        self.gateway.admin("tenant", "set", "own", "--size=1kB")
         s3.delete_object(Bucket="large", Key="data")
         # The first request starts the rewind, and the second copies the object, which alone exceeds the quota.
         _, refusal = (call("POST", "/v1/buckets/large/rewind", {"to": written, "apply": True})[1] for _ in range(2))
@@ -372,7 +372,7 @@ class Tenants(BrowserTest):
             self.gateway.client(key["key"], key["secret"]).put_object(Bucket=bucket, Key="data", Body=bytes(2000))
 
         def trash(bucket: str, quota: str) -> tuple[int, Any]:
-            self.gateway.admin("tenant", "set-quota", "hoarder", f"--size={quota}")
+            self.gateway.admin("tenant", "set", "hoarder", f"--size={quota}")
             return call("POST", f"/v1/buckets/{bucket}/trash", {}, "hoarder")
 
         self.assertEqual([200, 200], [trash("first", "1kB")[0], trash("empty", "1kB")[0]])
@@ -419,7 +419,7 @@ class Tenants(BrowserTest):
         self.click("Edit", self.row("videos"))
         self.fill({"Requests": "50"})
         self.save("Save")
-        for text in ["of 1.5 TiB", "Up to 20", "2,000/s", "100.0 MiB/s", "50/s"]:
+        for text in ["of 1.50 TiB", "Up to 20", "2,000/s", "100.00 MiB/s", "50/s"]:
             self.sees(text)
         self.check_page("limits")
 
@@ -433,14 +433,14 @@ class Tenants(BrowserTest):
         self.follow("Over time")
         eventually(
             "the download is counted",
-            lambda: self.page.reload() and "3.0 MiB" in "".join(self.row("plotted").locator("td:last-child").all_inner_texts()),
+            lambda: self.page.reload() and "3.00 MiB" in "".join(self.row("plotted").locator("td:last-child").all_inner_texts()),
         )
         self.check_page("history")
         self.follow("plotted")
         for name, bars in [("48 hours", 48), ("365 days", 365), ("30 days", 30)]:
             self.follow(name)
             plot = self.page.get_by_role("figure", name="Downloaded")
-            expect(plot.locator(".figure")).to_have_text("3.0 MiB")
+            expect(plot.locator(".figure")).to_have_text("3.00 MiB")
             expect(plot.locator("g")).to_have_count(bars)
             expect(plot.locator("rect:not(.slot)[height='100']")).to_have_count(1)
         self.check_page("history-bucket")

@@ -229,7 +229,7 @@ class Store:
         """Checks that the store becomes healthy, and that every copy and shard then exists."""
         self.wait()
         self.machine.assertEqual(self.unreadable(), [])
-        audit = self.gateway.admin("audit --settle-seconds 1")
+        audit = self.gateway.admin("data-audit start --settle 1s")
         self.machine.assertEqual([(zone["good"] > 0, zone["replaced"]) for zone in audit["zones"]], [(True, 0)] * 3, audit)
         self.machine.assertEqual(len({zone["good"] for zone in audit["zones"]}), 1, audit)
 

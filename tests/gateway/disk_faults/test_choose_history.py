@@ -33,10 +33,10 @@ class ChooseHistory(Faults):
         before = digests(store.disks)
         self.assertEqual(self.cost(store, "geneva"), {"lessProtected": (3, 6 * MIB)})
         self.assertEqual(self.cost(store, "gland"), {"onlyInOtherHistories": (1, 100), "lessProtected": (3, 6 * MIB)})
-        self.assert_fails(self.choose(store, "gland", "--confirm"), "1 version (100 B)", "--accept-data-loss")
+        self.assert_fails(self.choose(store, "gland", "--apply"), "1 version (100 B)", "--accept-data-loss")
         self.assertEqual(self.choose(store, "gland", "--accept-data-loss").returncode, 0)
         self.assertEqual(digests(store.disks), before)
-        self.assertIn("abandons no version", self.choose(store, "geneva", "--confirm").stdout)
+        self.assertIn("abandons no version", self.choose(store, "geneva", "--apply").stdout)
         store.start().assert_repaired()
 
     def test_shards_that_the_other_zones_lack_are_counted_as_erasure_coded_data(self) -> None:
@@ -53,8 +53,8 @@ class ChooseHistory(Faults):
         lost = (1, 6 * MIB)
         expected = {"unreadable": lost, "unreadableErasureCoded": lost, "lessProtected": (1, 2 * MIB)}
         self.assertEqual(self.cost(store, "geneva"), expected)
-        self.assert_fails(self.choose(store, "geneva", "--confirm"), "erasure-coded: 1 version (6.0 MiB)")
-        self.assertIn("Done.", self.choose(store, "geneva", "--confirm --accept-data-loss").stdout)
+        self.assert_fails(self.choose(store, "geneva", "--apply"), "erasure-coded: 1 version (6.00 MiB)")
+        self.assertIn("Done.", self.choose(store, "geneva", "--apply --accept-data-loss").stdout)
         store.start()
         eventually("the replicated object is readable", lambda: not store.unreadable("replicated"))
 
@@ -90,8 +90,8 @@ class ChooseHistory(Faults):
         for zone in ["gland", "lucerne"]:
             shutil.rmtree(store.zones[zone] / "log-0")
         self.assertEqual(self.cost(store, "geneva"), {"lessProtected": (1, SMALL), "unknown": 2})
-        self.assert_fails(self.choose(store, "geneva", "--confirm"), "is unknown: zone gland", "--accept-data-loss")
+        self.assert_fails(self.choose(store, "geneva", "--apply"), "is unknown: zone gland", "--accept-data-loss")
         for zone in ["gland", "lucerne"]:
             shutil.rmtree(store.zones[zone] / "checkpoint-0")
-        self.assertIn("Done.", self.choose(store, "geneva", "--confirm").stdout)
+        self.assertIn("Done.", self.choose(store, "geneva", "--apply").stdout)
         store.start().assert_repaired()

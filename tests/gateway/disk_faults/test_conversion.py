@@ -62,8 +62,8 @@ class RemovedOption(Faults):
         store.stop()
 
         store.start(grace="10s")
-        eventually("the status has the shards", lambda: "6.0 MiB are erasure-coded" in store.run("zone status").stdout)
-        self.assertIn("GLACIER still has 6.0 MiB of erasure-coded data", store.admin("storage-class list"))
+        eventually("the status has the shards", lambda: "6.00 MiB are erasure-coded" in store.run("zone status").stdout)
+        self.assertIn("GLACIER still has 6.00 MiB of erasure-coded data", store.admin("storage-class list"))
         store.admin("job resume conversion")
         store.wait_for_conversions(3)
         eventually("no shard is reported", lambda: "erasure-coded" not in store.run("zone status").stdout)

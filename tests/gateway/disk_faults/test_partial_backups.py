@@ -33,7 +33,7 @@ class Backups(Faults):
 
     def accept(self, store: Store, count: int) -> None:
         def are_accepted() -> bool:
-            store.admin("loss accept --confirm")
+            store.admin("loss accept --apply")
             return [loss["state"] for loss in store.gateway.admin("loss list")["items"]] == ["accepted"] * count
 
         eventually("the losses are known and accepted", are_accepted)
@@ -69,7 +69,7 @@ class Backups(Faults):
         # The backup is the first to read them. It fails, and the previous one stays.
         self.backup(store, "create backup", 1, '"deed"', "bucket locked", upload, "loss accept --apply")
         self.assertEqual(self.listed(store, "verify backup", 0), [])
-        store.run("audit --settle-seconds 1")
+        store.run("data-audit start --settle 1s")
         self.accept(store, 4)
         self.backup(store, "create backup", PARTIAL, "is PARTIAL", "LACKS the data of 3 objects", "early-0")
         self.assertEqual(self.listed(store, "status", PARTIAL, "preserved"), ["early-0"])

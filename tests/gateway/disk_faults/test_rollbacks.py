@@ -59,7 +59,7 @@ class Rollbacks(Faults):
     def test_the_source_of_a_finished_migration(self) -> None:
         store = self.filled_store()
         (self.directory / "target.toml").write_text('data = "target"\n')
-        for step in ["start --to target.toml", "status --wait", "finish"]:
+        for step in ["start --to target.toml", "wait", "finish"]:
             store.admin(f"migrate {step}")
         store.stop()
         self.assertTrue(awaits_review(store.start("--serve-migrated")))

@@ -94,7 +94,7 @@ class UnmountedDisks(Faults):
 
         zones = "".join(f'[[zones]]\nname = "{zone}"\ndirectory = "{path}"\n' for zone, path in target.zones.items())
         (self.directory / "target.toml").write_text(f'data = "{target.data}"\n{zones}')
-        for command in ["start --to target.toml", "status --wait", "finish"]:
+        for command in ["start --to target.toml", "wait", "finish"]:
             store.admin(f"migrate {command}")
         store.stop()
         self.assert_refuses_empty_disks(target)

@@ -24,7 +24,7 @@ class Verdict(Faults):
         eventually("the metric shows the loss", lambda: store.metric(WITHOUT_COPY) == 3)
         self.assertEqual(len(store.unreadable()), 3)
         self.assertNotIn("No action is needed", store.run("zone status").stdout)
-        self.assert_fails(store.run("audit --settle-seconds 1"))
+        self.assert_fails(store.run("data-audit start --settle 1s"))
 
     def test_a_zone_that_lacks_a_segment_file_is_repaired_before_zone_wait_ends(self) -> None:
         store = Store(self).start()
@@ -62,7 +62,7 @@ class Verdict(Faults):
         store = self.with_known_loss()
         store.admin("loss accept")
         self.assert_fails(store.run("zone wait --timeout 3s"))
-        store.admin("loss accept --confirm")
+        store.admin("loss accept --apply")
         store.wait()
         store.stop()
         store.start().wait()
@@ -96,7 +96,7 @@ class Verdict(Faults):
             return [path.name for zone in ZONES for path in store.zones[zone].glob("checkpoint-*")]
 
         restart_with_corrupt("last-copy", ["geneva", "gland"])
-        store.admin("audit --settle-seconds 1")
+        store.admin("data-audit start --settle 1s")
         if store.run("zone can-stop lucerne").returncode:
             store.wait()
         self.assertEqual((catalogs(), store.unreadable()), (["checkpoint-1", "checkpoint-1", "checkpoint-0"], []))
@@ -113,8 +113,8 @@ class Verdict(Faults):
         self.assert_fails(store.run("zone can-stop lucerne"), "Some data is unreadable.")
 
         eventually("the loss can be accepted", lambda: store.gateway.admin("loss accept")["lost"]["chunks"])
-        self.assertIn("Accepted the loss", store.admin("loss accept --confirm"))
-        self.assertIn("Accepted as lost: 15.6 KiB in 1 chunk.", store.wait())
+        self.assertIn("Accepted the loss", store.admin("loss accept --apply"))
+        self.assertIn("Accepted as lost: 15.62 KiB in 1 chunk.", store.wait())
         self.assertEqual((catalogs(), store.unreadable()), (["checkpoint-2", "checkpoint-2", "checkpoint-1"], ["lost"]))
         self.assertRegex(store.admin("loss list"), r" lost +null .* accepted\n")
 

@@ -93,7 +93,7 @@ class Buckets(Importing):
             old.put_bucket_tagging(Bucket="all", Tagging={"TagSet": [{"Key": "team", "Value": "a"}]})
             old.put_bucket_lifecycle_configuration(Bucket="all", LifecycleConfiguration={"Rules": [RULE]})
         self.admin(f"remote add old --s3 {source.url}")
-        plan = {bucket["bucket"]: bucket for bucket in self.gateway.admin("import plan old")["items"]}
+        plan = {bucket["bucket"]: bucket for bucket in self.gateway.admin("import start old --dry-run")["items"]}
         self.assertEqual(plan["all"]["versions"] + plan["all"]["deleteMarkers"], len(listing(old, "list_object_versions", "all")))
         self.assertEqual(new.list_buckets()["Buckets"], [])
 
@@ -175,7 +175,7 @@ class Buckets(Importing):
         self.assertEqual(new.head_object(Bucket="all", Key="rich")["VersionId"], before)
         new.delete_objects(Bucket="all", Delete={"Objects": [{"Key": "rich", "VersionId": before}]})
         self.assertEqual(error_of(lambda: new.get_object(Bucket="all", Key="rich", VersionId=before)), (404, "NoSuchVersion"))
-        self.assertTrue(self.gateway.admin("audit --settle-seconds 1")["whole"])
+        self.assertTrue(self.gateway.admin("data-audit start --settle 1s")["whole"])
 
     def test_minio_to_embedded(self) -> None:
         self.embedded()

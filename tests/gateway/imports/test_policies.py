@@ -122,7 +122,7 @@ class Policies(Importing):
                 except ClientError as error:
                     self.assertEqual(error.response["Error"]["Code"], "MalformedPolicy")
         self.admin(f"remote add old --s3 {source.url}")
-        plan = {bucket["bucket"]: " ".join(bucket["notes"]) for bucket in self.gateway.admin("import plan old")["items"]}
+        plan = {bucket["bucket"]: " ".join(bucket["notes"]) for bucket in self.gateway.admin("import start old --dry-run")["items"]}
         for command in ["start", "switch", "wait"]:
             self.admin(f"import {command} old")
 

@@ -126,7 +126,7 @@ class Providers(Importing):
         self.refused("remote add old --s3 https://s3.example.test --remote-ca other.crt", "TLS with")
         self.refused("remote add old --s3 https://wrong.example.test --remote-ca own.crt", "not valid for name")
         self.admin("remote add old --s3 https://s3.example.test --remote-ca own.crt")
-        self.refused("import plan old", "--virtual-hosted")
+        self.refused("import start old --dry-run", "--virtual-hosted")
         self.admin("remote set old --virtual-hosted")
 
         self.admin("import start old")

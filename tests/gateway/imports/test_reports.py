@@ -42,14 +42,14 @@ class Reports(Importing):
         # Nothing is removed unless the import has its own bucket for the copies.
         kept = f"import-{self.status('files')['id']}-removed"
         new.create_bucket(Bucket=kept)
-        self.admin("tenant set-quota acme --buckets 1")
+        self.admin("tenant set acme --buckets 1")
         self.admin("job resume import")
         self.refused("import wait old --tenant acme", "another bucket of that name")
         self.assertEqual(keys_of(new, kept), [])
         new.delete_bucket(Bucket=kept)
         self.refused("import wait old --tenant acme", "reached its bucket quota")
         self.assertEqual(self.status("files")["versions"], 7)
-        self.admin("tenant set-quota acme --buckets 2")
+        self.admin("tenant set acme --buckets 2")
 
         began = datetime.now(UTC).replace(microsecond=0)
         verdict = self.admin("import wait old --tenant acme")
@@ -95,7 +95,7 @@ class Reports(Importing):
     def test_the_plan_names_each_limit_of_the_tenant(self) -> None:
         self.embedded()
         source, new = Minio(self), self.tenant()
-        old, plan = source.s3, "import plan old --tenant acme"
+        old, plan = source.s3, "import start old --dry-run --tenant acme"
         old.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
         rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Years": 1}}
         old.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule})
@@ -107,9 +107,9 @@ class Reports(Importing):
 
         # Each bucket fits the quotas alone.
         for command, refusing, words, allowing in [
-            ("set-quota acme --size", "100KiB", "with the import it holds 120.0 KiB", "200KiB"),
-            ("set-quota acme --buckets", "3", "bucket quota of 3, and with the import it has 4", "9"),
-            ("set-max-retention acme", "30d", "longer default retention: locked (365 days)", "365d"),
+            ("set acme --size", "100KiB", "with the import it holds 120.00 KiB", "200KiB"),
+            ("set acme --buckets", "3", "bucket quota of 3, and with the import it has 4", "9"),
+            ("set acme --max-retention", "30d", "longer default retention: locked (365 days)", "365d"),
         ]:
             self.admin(f"tenant {command} {refusing}")
             self.refused(plan, words)
@@ -117,17 +117,17 @@ class Reports(Importing):
         self.admin("tenant suspend acme --read-only")
         self.refused(plan, "is suspended, so its clients' writes will fail")
         self.admin("tenant resume acme")
-        self.admin("tenant set-limit acme --requests 500 --bytes 10MiB")
+        self.admin("tenant set acme --requests 500 --bandwidth 10MiB")
         self.admin("public-access block --tenant acme")
         for command in ["start", "wait"]:
             self.assertNotIn("Warning", self.admin(f"import {command} old --tenant acme"))
         # The copy counts once.
         notes = self.admin(plan)
-        for words in ["longest retention of 365 days", "500 requests per second", "10.0 MiB/s", "Block Public Access"]:
+        for words in ["longest retention of 365 days", "500 requests per second", "10.00 MiB/s", "Block Public Access"]:
             self.assertEqual(notes.count(words), 1, notes)
         self.assertNotIn("quota", notes)
 
-        self.admin("tenant set-quota acme --size 100KiB")
+        self.admin("tenant set acme --size 100KiB")
         self.assertRegex(self.admin("import switch old"), "Warning: .* uploads will get QuotaExceeded")
         self.assertEqual(error_of(lambda: new.put_object(Bucket="first", Key="b", Body=b"b")), (403, "QuotaExceeded"))
 
@@ -140,8 +140,8 @@ class Reports(Importing):
         for number in range(60):
             source.s3.put_object(Bucket="names", Key=f"{number:0200}", Body=b"")
         self.admin(f"remote add old --s3 {source.url}")
-        self.admin("tenant set-quota acme --size 10KiB")
-        self.refused("import plan old --tenant acme", "of data and metadata, so uploads will get QuotaExceeded")
+        self.admin("tenant set acme --size 10KiB")
+        self.refused("import start old --dry-run --tenant acme", "of data and metadata, so uploads will get QuotaExceeded")
 
     @pytest.mark.extended
     def test_buckets_switch_at_the_same_time(self) -> None:

@@ -85,7 +85,7 @@ class Sync(Importing):
         export("user enable old leaver")
         self.assertEqual(self.outcomes("users.zip --sync")["user new"], "created")
         self.assertEqual(self.reads("new", "leaver", "member", "app"), [False] * 4)
-        self.admin("user attach new AmazonS3ReadOnlyAccess")
+        self.admin("user set new --attach AmazonS3ReadOnlyAccess")
         self.assertEqual(self.reads("new"), [True])
         self.assertTrue(self.gateway.admin("user show leaver")["enabled"])
 

@@ -166,8 +166,8 @@ class Verdict(Importing):
         source.stop()
         self.assertRegex(self.admin("import cancel old/cancelled"), "(?s)moved the copy to the trash.*until you purge it")
         self.assertIn("deleted the copy", self.admin("import cancel old/purged --purge"))
-        self.assertEqual([bucket["name"] for bucket in self.gateway.admin("bucket trash")["items"]], ["cancelled"])
-        self.admin("bucket restore cancelled")
+        self.assertEqual([bucket["name"] for bucket in self.gateway.admin("trash list")["items"]], ["cancelled"])
+        self.admin("trash restore cancelled")
         self.refused("import switch old", "--force")
         report = self.admin("import switch old --force")
         for words in ["The source is lost", "may lack every change since", "The copy has 1 versions, and the source had 1"]:
@@ -211,7 +211,7 @@ class Verdict(Importing):
         old.put_object(**upload)
         self.assertLess(preflight(f"{source.url}/busy/a"), 300)
         self.copy(source)
-        plan = self.admin("import plan old")
+        plan = self.admin("import start old --dry-run")
         for words in ["busy: Open multipart uploads", "--cors FILE", "--ownership FILE", "slash", "No check can see"]:
             self.assertIn(words, plan)
         self.assertNotIn("idle: Open multipart uploads", plan)
@@ -227,7 +227,7 @@ class Verdict(Importing):
         }
         for kind, document in documents.items():
             (self.directory / kind).write_text(document)
-            self.admin(f"bucket config set busy {kind} {kind}")
+            self.admin("lifecycle set busy --rules lifecycle --apply" if kind == "lifecycle" else f"bucket set busy --{kind} {kind}")
         self.assertEqual(new.get_bucket_lifecycle_configuration(Bucket="busy")["Rules"], [rule])
         self.assertLess(preflight(f"{self.url}/busy/a"), 300)
         new.put_object(**upload)

@@ -131,8 +131,8 @@ class Budgets(Changing):
         versioned(self.s3, "locked", ObjectLockEnabledForBucket=True)
         self.s3.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=LOCK)
         self.notify("subscribed", "hook")
-        self.admin("bucket set-limit limited --requests 100000 --bytes 10GiB")
-        self.admin("bucket set-quota limited --size 1TiB")
+        self.admin("bucket set limited --requests 100000 --bandwidth 10GiB")
+        self.admin("bucket set limited --size 1TiB")
         key_id, secret = re.findall(r"^aws_\w+ = (.*)", self.admin("key create --bucket protected --no-delete"), re.MULTILINE)
         # Jobs would add to the counts. Some cannot be paused.
         for job in self.gateway.admin("job list")["items"]:

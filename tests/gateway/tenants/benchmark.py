@@ -214,12 +214,12 @@ class Benchmark(Provider):
         tenant = self.tenant("acme")
 
         def rate(limits: str) -> float:
-            self.admin(f"tenant set-limit acme {limits}")
-            self.admin(f"bucket set-limit data --tenant acme {limits}")
+            self.admin(f"tenant set acme {limits}")
+            self.admin(f"bucket set data --tenant acme {limits}")
             result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 1 get")
             return result["requests"] / result["seconds"]
 
-        ratios = [rate("--requests 10000000 --bytes 100GB") / rate("--none") for _ in range(COST_ROUNDS)]
+        ratios = [rate("--requests 10000000 --bandwidth 100GB") / rate("--requests none --bandwidth none") for _ in range(COST_ROUNDS)]
         print(
             f"4 KiB GET under four limits that are not reached: {statistics.median(ratios):.3f} of the rate without", flush=True
         )
@@ -271,12 +271,12 @@ class Benchmark(Provider):
         acme = Tenant(self.gateway, "acme")
         for key, length in {"small": 1, "large": 250_000}.items():
             acme.s3.put_object(Bucket="data", Key=key, Body=bytes(length))
-        for key, limit, per_second in [("small", "--requests 100", 100), ("large", "--bytes 10MB", 40)]:
+        for key, limit, per_second in [("small", "--requests 100", 100), ("large", "--bandwidth 10MB", 40)]:
             urls = [acme.url(gateway, key) for gateway in gateways]
-            self.admin("tenant set-limit acme --none")
+            self.admin("tenant set acme --requests none --bandwidth none")
             unlimited = accepted_rate(urls, (3, 3, 3)) / per_second
             self.assertGreater(unlimited, 1 + 2 * TOLERANCE, f"the clients are too slow to exceed {limit}")
-            self.admin(f"tenant set-limit acme {limit}")
+            self.admin(f"tenant set acme {limit}")
             for spread in [(3, 3, 3), (9, 0, 0), (0, 1, 8)]:
                 share = accepted_rate(urls, spread) / per_second
                 print(f"{limit} over {spread} connections: {share:.2f} of the limit", flush=True)

@@ -263,7 +263,7 @@ class Billing(Store):
 @pytest.mark.extended
 class Quota(Store):
     def set_quota(self, size: int) -> None:
-        self.admin(f"tenant set-quota acme --size {size}")
+        self.admin(f"tenant set acme --size {size}")
         # The guide allows a limit this long to take effect. A slow machine only waits longer.
         time.sleep(1.1)
 
@@ -330,7 +330,7 @@ class Quota(Store):
         self.assertFalse(any(is_refused("DELETE", {}) for _ in range(60)))
         found = scene.stored()
         self.assertIn(counted([found], quota), range(quota - found.slack - 1200, quota + 1))
-        self.assertIn(self.gateway.admin("tenant show-limit acme")["metadataBytes"] - found.metadata, range(found.slack + 1))
+        self.assertIn(self.gateway.admin("tenant show acme")["metadataBytes"] - found.metadata, range(found.slack + 1))
         for row in scene.listing(versions="").iter("Version"):
             scene.must("DELETE", row.findtext("Key"), versionId=row.findtext("VersionId"))
         eventually("space is free", lambda: not is_refused("PUT", {}))
@@ -360,7 +360,7 @@ class Retention(Store):
             # Time outside the trash gives the time back, so the bucket stays longer than it was outside.
             time.sleep(time.monotonic() - left + 1)
             left = time.monotonic()
-            result = self.shell(f"{self.as_tenant} bucket restore cold")
+            result = self.shell(f"{self.as_tenant} trash restore cold")
             self.assertTrue(result.returncode == 0 or "trash" in result.stderr, result.stderr)
             return result.returncode != 0
 
@@ -371,11 +371,11 @@ class Retention(Store):
         self.open_with_administrator()
         scene = self.acme.scene("cold")
         key = scene.put()
-        self.output(f"{self.as_tenant} bucket delete cold; {self.as_tenant} bucket restore cold")
+        self.output(f"{self.as_tenant} bucket delete cold; {self.as_tenant} trash restore cold")
         self.admin("bucket delete cold --tenant acme")
-        self.assertRegex(self.shell(f"{self.as_tenant} bucket restore cold").stderr, "administrator|provider")
+        self.assertRegex(self.shell(f"{self.as_tenant} trash restore cold").stderr, "administrator|provider")
         self.assertEqual(scene.send(Call(key, method="HEAD")).status, 404)
-        self.admin("bucket restore cold")
+        self.admin("trash restore cold")
         eventually("the bucket is back", lambda: scene.send(Call(key, method="HEAD")).status == 200)
 
     def test_no_request_sets_a_retention_beyond_the_cap(self) -> None:
@@ -383,9 +383,9 @@ class Retention(Store):
         self.open_store()
         scene, older = self.acme.scene("locked").locked(), self.acme.scene("older").locked()
         older.configured("object-lock", default_retention(31))
-        self.refused("tenant set-max-retention acme 30d", "the bucket older has a default retention of 31 days")
+        self.refused("tenant set acme --max-retention 30d", "the bucket older has a default retention of 31 days")
         older.configured("object-lock", default_retention(30))
-        self.admin("tenant set-max-retention acme 30d")
+        self.admin("tenant set acme --max-retention 30d")
         longer = routed("PutObjectLockConfiguration", Call(body=default_retention(31)))
         eventually("the cap applies", lambda: older.send(longer).status == 400)
         key = scene.put()

@@ -62,7 +62,7 @@ class AdminWork(Administered):
         self.admin("tenant set noisy --requests 1")
         rules = {"Rules": [{"ID": "old", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 9}}]}
         (self.directory / "rules").write_text(json.dumps(rules))
-        self.output("cairn admin bucket config set data lifecycle rules", **variables)
+        self.output("cairn admin lifecycle set data --rules rules --apply", **variables)
         cookie = self.visit("/admin/sign-in", form={"token": self.tokens["noisy"]})
         # S3 clients use up the limit meanwhile.
         with Flood([self.noisy.url(self.gateway, "file")], pause=0.01) as flood, ThreadPoolExecutor(9) as pool:

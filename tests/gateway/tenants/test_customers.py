@@ -51,7 +51,7 @@ class Customers(Provider):
 
     def suspension(self, acme: Caller, other: Caller) -> None:
         acme.s3.put_object(Bucket="data", Key="public/index.html", Body=bytes(PAGE))
-        for command in ["bucket config set data website website", "bucket publish data --prefix public/", "bucket show data"]:
+        for command in ["bucket set data --website website", "bucket publish data --prefix public/", "bucket show data"]:
             self.assertEqual(self.as_tenant(command), "OK")
         alias = self.gateway.admin("bucket show data --tenant acme")["alias"]
         session = Caller(self.gateway, acme.sts.get_session_token()["Credentials"])
@@ -96,9 +96,9 @@ class Customers(Provider):
         for caller in [acme, other]:
             caller.s3.put_object(Bucket="data", Key="old", Body=b"x")
         self.admin("tenant suspend acme --read-only")
-        self.assertRegex(self.admin("tenant set-limit acme --requests 1000"), "State +read-only")
+        self.assertRegex(self.admin("tenant set acme --requests 1000"), "State +read-only")
         for tenant in ["acme", "other"]:
-            self.admin(f"bucket config set data lifecycle lifecycle --tenant {tenant}")
+            self.admin(f"lifecycle set data --rules lifecycle --apply --tenant {tenant}")
         eventually("lifecycle rules have run", lambda: other.read("old") == "NoSuchKey")
         time.sleep(1)
         self.assertEqual(acme.read("old"), "OK")
@@ -164,7 +164,7 @@ class Customers(Provider):
             ("user enable eve", "read-only"),
             ("bucket unpublish leaky --prefix a/", "OK"),
             ("bucket publish leaky --prefix c/", "read-only"),
-            ("bucket config delete leaky lifecycle", "read-only"),
+            ("lifecycle set leaky --rules none --apply", "read-only"),
         ]:
             self.assertIn(expected, self.as_tenant(command), command)
         self.assertEqual((Connection(url).send()[0], {user.read() for user in users.values()}), (403, {"InvalidAccessKeyId"}))
@@ -174,7 +174,7 @@ class Customers(Provider):
         """IAM and STS spend the limit, but a used-up limit does not keep a key alive."""
         keys = [acme.iam.create_access_key(UserName="eve")["AccessKey"]["AccessKeyId"] for _ in range(8)]
         self.admin("user enable eve --tenant acme")
-        self.admin("tenant set-limit acme --requests 1")
+        self.admin("tenant set acme --requests 1")
         tag = partial(acme.iam.tag_user, UserName="eve", Tags=[{"Key": "team", "Value": "hr"}])
         for request in [tag, acme.iam.list_users, acme.sts.get_session_token, acme.sts.get_caller_identity]:
             eventually("a request is refused", lambda request=request: "Throttling" in [outcome(request) for _ in range(5)])
@@ -183,7 +183,7 @@ class Customers(Provider):
         started = time.monotonic()
         self.assertEqual({self.as_tenant(f"group create team-{number}") for number in range(4)}, {"OK"})
         self.assertGreater(time.monotonic() - started, 1.9, "an administrator's changes wait for the limit")
-        self.admin("tenant set-limit acme --none")
+        self.admin("tenant set acme --requests none --bandwidth none")
 
     def error_document(self) -> None:
         """M2: a denial is free, but not the bytes of the page that the owner has chosen for it."""
@@ -191,7 +191,7 @@ class Customers(Provider):
         s3 = Caller(self.gateway, self.gateway.admin("key create --whole-tenant --tenant site")).s3
         s3.create_bucket(Bucket="data")
         s3.put_object(Bucket="data", Key="public/index.html", Body=bytes(PAGE))
-        self.admin("bucket config set data website website --tenant site")
+        self.admin("bucket set data --website website --tenant site")
         self.admin("bucket publish data --prefix public/ --tenant site")
         host = self.gateway.admin("bucket show data --tenant site")["alias"] + ".web.test"
         self.assertEqual({Connection(f"{self.url}/private", Host=host).send() for _ in range(3)}, {(403, PAGE)})
@@ -200,7 +200,7 @@ class Customers(Provider):
         Tenant(self.gateway, "acme").s3.delete_object(Bucket="data", Key="x")
         self.assert_traffic("--tenant acme", Counter(deletes=1))
         self.admin("bucket delete data --tenant acme")
-        self.admin(f"key revoke {self.gateway.admin('key list --tenant acme')['items'][0]['accessKeyId']}")
+        self.admin(f"key delete {self.gateway.admin('key list --tenant acme')['items'][0]['accessKeyId']}")
         self.assertEqual(self.as_tenant("bucket list"), "OK")
         self.admin(f"remote add events --webhook '{Webhook(self).url}' --tenant acme --tenant site")
         tokens = self.directory / "tokens"
@@ -239,7 +239,7 @@ class Customers(Provider):
         earlier, present = (row for row in rows if row["tenant"] == "acme")
         self.assertEqual([earlier[name] for name in ["tenant_deleted", "deletes", "writes"]], ["true", "1", "0"])
         self.assertEqual(present["tenant_deleted"], "false")
-        self.refused("tenant set-limit acme --bytes 100Mb/s", "bits")
+        self.refused("tenant set acme --bandwidth 100Mb/s", "bits")
 
     def test_embedded(self) -> None:
         self.embedded()

@@ -48,7 +48,7 @@ class LegalHolds(Provider):
         s3.put_bucket_acl(Bucket="locked", GrantFullControl=f"id={guest['id']}")
         s3.put_object_acl(**OBJECT, GrantFullControl=f"id={guest['id']}")
         self.admin("user create clerk --tenant acme")
-        self.admin(f"user attach clerk {FULL_ACCESS} --tenant acme")
+        self.admin(f"user set clerk --attach {FULL_ACCESS} --tenant acme")
         named = self.key("--bucket locked", allow("s3:*"), allow(HOLD, "locked/*"))
         for name, caller, expected in [
             ("a session policy", self.session(writer, allow(HOLD)), False),

@@ -148,7 +148,7 @@ class Principals(Provider):
             model.give_name(User(name, Caller(self.gateway, key)), name)
         elif choice < 0.65 and free:
             model.give_name(user, generator.choice(free))
-            self.admin(f"user rename {name} {user.name} --tenant acme")
+            self.admin(f"user set {name} --name {user.name} --tenant acme")
         elif choice < 0.85:
             user.has_full_access ^= True
             self.admin(f"user {'attach' if user.has_full_access else 'detach'} {name} {FULL_ACCESS} --tenant acme")
@@ -343,6 +343,6 @@ class Principals(Provider):
     def idle_statements(self) -> None:
         statements = [allow([READ, "s3:GetDataAccess", "s3:*MultiRegionAccessPointRoutes"]), allow(READ, "data")]
         (self.directory / "idle.json").write_text(policy(*statements))
-        for command in ["policy create idle idle.json", "user put-policy home idle idle.json"]:
+        for command in ["policy create idle idle.json", "user set home --inline idle=idle.json"]:
             text = self.admin(f"{command} --tenant acme")
             self.assertEqual((text.count("Warning"), "Statement 2 allows nothing" in text), (1, True), text)

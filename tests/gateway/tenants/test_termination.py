@@ -44,7 +44,7 @@ class Termination(Provider):
         return tenant in [item["name"] for item in self.gateway.admin("tenant list")["items"]]
 
     def chunks(self) -> int:
-        return self.gateway.admin("audit --settle-seconds 1")["chunks"]
+        return self.gateway.admin("data-audit start --settle 1s")["chunks"]
 
     def rows(self) -> Counter[str]:
         return sum((Counter(self.rows_in(database)) for database in [self.database, *self.additional]), Counter())
@@ -90,7 +90,7 @@ class Termination(Provider):
         arn = iam.create_policy(PolicyName="read", PolicyDocument=policy(allow("s3:GetObject")))["Policy"]["Arn"]
         iam.attach_group_policy(GroupName="staff", PolicyArn=arn)
         self.admin("domain add files.acme.test --bucket data --tenant acme")
-        self.admin("bucket set-limit data --requests 400 --tenant acme")
+        self.admin("bucket set data --requests 400 --tenant acme")
         self.admin("public-access block --tenant acme")
         self.admin("bucket delete old --tenant acme")
 
@@ -129,7 +129,7 @@ class Termination(Provider):
         self.follow("delete")
         eventually("the tenant is deleted", lambda: not self.exists("acme"))
         self.assertEqual(acme.read(), "InvalidAccessKeyId")
-        self.assertEqual(self.gateway.admin("bucket trash")["items"], [])
+        self.assertEqual(self.gateway.admin("trash list")["items"], [])
         eventually("only the neighbour's chunks are live", lambda: self.chunks() == chunks)
         if is_clustered:
             eventually("the parts are released", lambda: self.rows()["cairn.parts"] == 0)
@@ -157,7 +157,7 @@ class Termination(Provider):
         for bucket, lock in locks.items():
             s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
             self.assertEqual((put(bucket, "locked", **lock), put(bucket, "plain")), ("OK", "OK"))
-        self.admin("tenant set-max-retention vault 30d")
+        self.admin("tenant set vault --max-retention 30d")
         self.assertEqual(put("compliance", "longer", **locks["compliance"]), "InvalidRequest")
         self.refused("bucket delete held --tenant vault", "legal hold")
 
@@ -177,11 +177,11 @@ class Termination(Provider):
     def purge(self) -> None:
         manager(self.gateway, "purged")
         self.admin("bucket delete data --tenant purged")
-        (trashed,) = self.gateway.admin("bucket trash")["items"]
-        self.assertIn(trashed["expires"][:10], self.admin("bucket trash"))
-        self.admin(f"bucket purge {trashed['id']}")
-        self.refused(f"bucket restore {trashed['id']}", "trash")
-        self.assertEqual(self.gateway.admin("bucket trash")["items"], [])
+        (trashed,) = self.gateway.admin("trash list")["items"]
+        self.assertIn(trashed["expires"][:10], self.admin("trash list"))
+        self.admin(f"trash purge {trashed['id']} --apply")
+        self.refused(f"trash restore {trashed['id']}", "trash")
+        self.assertEqual(self.gateway.admin("trash list")["items"], [])
         # A bucket that waits for the job `trash` does not hold up its tenant's deletion.
         self.admin("tenant terminate purged --grace 0s --apply")
         eventually("the tenant is deleted", lambda: not self.exists("purged"))

@@ -198,8 +198,8 @@ class Traces(Provider):
         size = 1 << 20
         acme.s3.put_object(Bucket="data", Key="large", Body=bytes(32 * size))
         url = presign(serving, acme.key, name="large")
-        for command, name in [("bucket set-limit data --tenant acme", "bucket-bytes"), ("tenant set-limit acme", "tenant-bytes")]:
-            serving.admin(f"{command} --bytes 1MiB")
+        for command, name in [("bucket set data --tenant acme", "bucket-bytes"), ("tenant set acme", "tenant-bytes")]:
+            serving.admin(f"{command} --bandwidth 1MiB")
             connection = Connection(url)
             connection.connection.request("GET", connection.target)
             response = connection.connection.getresponse()

@@ -40,7 +40,7 @@ class Usage(Provider):
         policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
         billed("writes", acme.s3.put_bucket_policy(Bucket="data", Policy=policy), len(policy))
         (self.directory / "site.json").write_text('{"IndexDocument": {"Suffix": "index.html"}}')
-        self.admin("bucket config set data website site.json --tenant acme")
+        self.admin("bucket set data --website site.json --tenant acme")
         alias = self.gateway.admin("bucket show data --tenant acme")["alias"]
         # A gateway that stops saves its last counts.
         self.restart(script)

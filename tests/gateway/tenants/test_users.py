@@ -73,7 +73,7 @@ class Users(Provider):
             self.assertEqual(outcome(caller.iam.delete_access_key, AccessKeyId=powerful.id), "NoSuchEntity")
         self.assertEqual(outcome(self.iam.delete_access_key, AccessKeyId=whole.id), "NoSuchEntity")
         self.assertEqual(powerful.read(bucket=self.gateway.admin("bucket show data --tenant other")["alias"]), "AccessDenied")
-        self.refused("key create --manage-users --tenant acme --readonly", "cannot be used with")
+        self.refused("key create --manage-users --tenant acme --read-only", "cannot be used with")
         self.refused(f"key narrow {self.acme.id} --bucket data", "cannot be narrowed")
 
         self.assertEqual(outcome(self.user("s3-only", allow("*", "arn:aws:s3:::*")).iam.create_access_key), "AccessDenied")
@@ -176,12 +176,12 @@ class Users(Provider):
         self.assertEqual(self.gateway.admin("access explain data/other --user u --tenant cli")["reason"], "the user is disabled")
         self.refused("user delete u --tenant cli", "--with-keys")
         self.refused("policy delete p --tenant cli", "policy show p")
-        self.refused("user detach u p --tenant cli", "Its groups may have it")
+        self.refused("user set u --detach p --tenant cli", "Its groups may have it")
         self.refused("user show u", "Check the tenant")
         # An update keeps the version to which the administrator has just gone back.
         for number in range(2, 7):
-            (self.directory / "next.json").write_text(self.admin("policy get p v1 --tenant cli").replace("Hidden", f"S{number}"))
-            self.admin("policy set-default p v1 --tenant cli")
+            (self.directory / "next.json").write_text(self.admin("policy show p --document --version-id v1 --tenant cli").replace("Hidden", f"S{number}"))
+            self.admin("policy set p --default-version v1 --tenant cli")
             self.admin("policy update p next.json --tenant cli")
         versions = self.gateway.admin("policy show p --tenant cli")["documents"]
         self.assertEqual([version["name"] for version in versions], ["v1", "v3", "v4", "v5", "v6"])
@@ -191,10 +191,10 @@ class Users(Provider):
             (json.dumps({"Statement": deny("s3:*", "data/${aws:username}/*")}), 'needs "Version"'),
         ]:
             (self.directory / "next.json").write_text(document)
-            self.refused("user put-policy u no next.json --tenant cli", message)
+            self.refused("user set u --inline no=next.json --tenant cli", message)
         cli.s3.delete_object(Bucket="data", Key="file")
-        self.admin(f"key revoke {cli.id}")
-        for command in ["user rename u v", "user delete v --with-keys", "group delete g", "bucket delete data"]:
+        self.admin(f"key delete {cli.id}")
+        for command in ["user set u --name v", "user delete v --with-keys", "group delete g", "bucket delete data"]:
             self.admin(f"{command} --tenant cli")
         self.refused("tenant delete cli", "still has the policy p")
         self.admin("policy delete p --tenant cli")

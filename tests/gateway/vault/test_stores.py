@@ -56,7 +56,7 @@ class Clustered(WithVault):
 
 
 class Embedded(WithVault):
-    def test_shares_stay_until_the_upgrade_is_finalized(self) -> None:
+    def test_a_store_of_an_old_format_moves_to_vault(self) -> None:
         self.output(f"tar --extract --no-same-owner --file {FORMAT_2} data")
         gateway = self.serve(name="data")
         gateway.admin("master-key export plain")
@@ -65,14 +65,6 @@ class Embedded(WithVault):
         self.vault.master_key("add wrapped")
 
         gateway = self.serve(self.wrapped, "data")
-        self.assertIn("upgrade finalize", gateway.run("master-key rotate").stderr)
-        self.assertIn("without Vault", self.shell(f"cairn doctor --data data {self.wrapped}").stdout)
-        gateway.admin("audit --settle-seconds 3")
-        self.assertEqual(stored_as(gateway), [("current", "wrapped", 3), ("spare", "wrapped", 0), ("retired", "wrapped", 3)])
-        self.assertEqual(self.copies("data"), [])
-        self.output("cairn backup --data data create backup")
-        assert_fails(self, f"cairn backup --data restored restore backup {self.wrapped}", "master-key-file unwrap")
-        gateway.admin("upgrade finalize")
         eventually("the shares are gone", lambda: not any(shares for _, _, shares in stored_as(gateway)))
         self.assertEqual(gateway.run("master-key rotate").returncode, 0)
 
@@ -91,8 +83,8 @@ class Embedded(WithVault):
         current, retired = (key["id"] for key in gateway.admin("master-key rotate")["masterKeys"])
         self.assertTrue(len(self.copies()) == 3 and all(current in copy.read_text() for copy in self.copies()))
         self.assertEqual(stored_as(gateway), [("current", "wrapped", 0), ("retired", None, 3)])
-        self.assertIn("still in use", gateway.run(f"master-key destroy {current}").stderr)
-        gateway.admin(f"master-key destroy {retired}")
+        self.assertIn("still in use", gateway.run(f"master-key delete {current} --apply").stderr)
+        gateway.admin(f"master-key delete {retired} --apply")
         self.assertEqual(files_with(self, self.vault.keys_of("wrapped"), gateway), [])
         gateway.stop()
         self.assertTrue(self.serve(self.wrapped).has("old"))
@@ -104,7 +96,7 @@ class Embedded(WithVault):
         vault = f'[vault]\naddress = "{self.vault.address}"\nca = "ca.pem"\ntoken_file = "gateway-token"\n'
         (self.directory / "target.toml").write_text(f'data = "store"\nmaster_key_file = "wrapped"\n{vault}')
         self.output("cairn admin --data source migrate start --to target.toml")
-        self.output("cairn admin --data source migrate status --wait; cairn admin --data source migrate finish")
+        self.output("cairn admin --data source migrate wait; cairn admin --data source migrate finish")
         source.stop()
         self.output("rm -r source")
 
@@ -112,7 +104,7 @@ class Embedded(WithVault):
         eventually("each zone has a copy", lambda: len(self.copies()) == 3)
         self.output("cairn admin --data store zone wait")
         gateway.stop()
-        self.output("rm -r store/gland store/lucerne; cairn admin --data store zone choose-history geneva --confirm")
+        self.output("rm -r store/gland store/lucerne; cairn admin --data store zone choose-history geneva --apply")
         gateway = self.serve("--config target.toml")
         self.assertTrue(gateway.has("old"))
         self.assertEqual(files_with(self, self.vault.keys_of("wrapped"), gateway), [])

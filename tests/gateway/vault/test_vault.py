@@ -124,7 +124,7 @@ class Embedded(WithVault):
         assert_fails(self, "cairn admin --data store master-key export exported", "can no longer unwrap")
         self.output("rm store/gland; mv away store/gland")
         eventually("the job has seen all three shares", lambda: stored_as(gateway) == [("current", "wrapped", 3)])
-        gateway.admin("audit --settle-seconds 3")
+        gateway.admin("data-audit start --settle 3s")
         gateway.stop()
         self.assertTrue(self.serve().has("old"))
 
@@ -181,19 +181,19 @@ class Embedded(WithVault):
             (f"serve --master-key-file truncated {admin}", "line 2 of truncated"),
             (f"serve --master-key-file damaged {admin}", "line 2 of damaged is not a key"),
             (f"serve --master-key-file short {admin}", "wraps 3 bytes"),
-            (f"master-key wrap master-key wrapped {admin}", "Name a new file"),
-            (f"master-key wrap mistyped new {admin}", "line 2 of mistyped is not a key"),
-            (f"master-key wrap master-key new {self.vault.options()}", "permission denied"),
-            (f"master-key wrap master-key new {admin.replace('--vault-ca ca.pem', '')}", "vault.ca"),
-            (f"master-key unwrap master-key new {admin}", "has no wrapped key"),
-            (f"master-key add wrapped {admin} --vault-transit-key other", "message authentication failed"),
-            ("master-key add new", "no Vault is configured"),
+            (f"master-key-file wrap master-key wrapped {admin}", "Name a new file"),
+            (f"master-key-file wrap mistyped new {admin}", "line 2 of mistyped is not a key"),
+            (f"master-key-file wrap master-key new {self.vault.options()}", "permission denied"),
+            (f"master-key-file wrap master-key new {admin.replace('--vault-ca ca.pem', '')}", "vault.ca"),
+            (f"master-key-file unwrap master-key new {admin}", "has no wrapped key"),
+            (f"master-key-file add wrapped {admin} --vault-transit-key other", "message authentication failed"),
+            ("master-key-file add new", "no Vault is configured"),
         ]:
             with self.subTest(command):
                 assert_fails(self, f"cairn {command}", cause)
         # The disk has room for only a part of the line.
         limited = f"trap '' XFSZ; prlimit --fsize={len(before) + 9}"
-        assert_fails(self, f"{limited} cairn master-key add wrapped {admin}", "cannot append")
+        assert_fails(self, f"{limited} cairn master-key-file add wrapped {admin}", "cannot append")
         self.assertEqual((self.directory / "wrapped").read_text(), before)
         self.assertFalse((self.directory / "new").exists())
 

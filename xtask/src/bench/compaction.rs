@@ -80,9 +80,9 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     let directory = scratch.join("compaction");
     crate::e2e::fresh_directory(&directory)?;
     let metrics_port = ports::port();
-    let grace = GRACE_SECONDS.to_string();
+    let grace = format!("{GRACE_SECONDS}s");
     let metrics = format!("127.0.0.1:{metrics_port}");
-    let options = ["--garbage-grace-s", &grace, "--metrics-listen", &metrics];
+    let options = ["--garbage-grace-period", &grace, "--metrics-listen", &metrics];
     let service = Service::start_on(&mut context, Peer::Cairn, &directory, &options)?;
     let connections = arguments.connections.first().context("--connections is empty")?.to_string();
     let mut bench = Bench { context: &mut context, arguments, service, metrics_port, connections, round: 0 };

@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -150,7 +150,7 @@ impl Bench<'_, '_> {
     }
 
     fn admin(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        let mut command = Command::new(self.context.cairn());
+        let mut command = crate::process::without_cairn_variables(self.context.cairn());
         command.current_dir(&self.directory).args(["admin", "--data", "data", "--json"]).args(arguments);
         serde_json::from_str(&process::capture(&mut command)?).context("`cairn admin` printed no JSON")
     }

@@ -188,7 +188,7 @@ impl Service {
         binary: Option<&Path>,
     ) -> anyhow::Result<()> {
         let admin = ports::port();
-        let mut command = Command::new(binary.map_or_else(|| context.cairn(), Path::to_owned));
+        let mut command = crate::process::without_cairn_variables(binary.map_or_else(|| context.cairn(), Path::to_owned));
         command
             .args([
                 "serve",
@@ -196,7 +196,7 @@ impl Service {
                 "data",
                 "--listen",
                 &format!("127.0.0.1:{port}"),
-                "--admin-listen",
+                "--health-listen",
                 &format!("127.0.0.1:{admin}"),
             ])
             .args(options)

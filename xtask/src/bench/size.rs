@@ -15,7 +15,7 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -247,7 +247,8 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
 }
 
 pub(super) fn fill(context: &mut Context<'_>, directory: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    let mut fill = Command::new(context.workspace.target().join("release").join("examples").join("fill"));
+    let mut fill =
+        crate::process::without_cairn_variables(context.workspace.target().join("release").join("examples").join("fill"));
     fill.args(arguments)
         .arg("--data")
         .arg(directory.join("data"))

@@ -109,7 +109,7 @@ impl Meter<'_, '_> {
         let replace = format!("zone replace {}", lost.name());
         wait::until("the cluster can be replaced", WAIT_SECONDS_MAX, || self.admin(&replace).map(drop))?;
         self.measure(title, |meter| {
-            meter.admin(&format!("{replace} --confirm"))?;
+            meter.admin(&format!("{replace} --apply"))?;
             meter.wait_for_repair().map(|()| OBJECTS * OBJECT_BYTES)
         })
     }

@@ -139,9 +139,9 @@ impl Bench<'_, '_> {
         match bucket {
             Bucket::Plain => Ok(()),
             Bucket::Quota => {
-                let mut admin = Command::new(self.context.cairn());
+                let mut admin = crate::process::without_cairn_variables(self.context.cairn());
                 admin.args(["admin", "--data"]).arg(gateway::data(self.lab, self.primary));
-                process::capture(admin.args(["bucket", "set-quota", bucket.name(), "--size", "1TiB"])).map(drop)
+                process::capture(admin.args(["bucket", "set", bucket.name(), "--size", "1TiB"])).map(drop)
             }
             Bucket::Retention => {
                 send(&format!("configure --subresource versioning --document {VERSIONING}"))?;

@@ -189,9 +189,9 @@ fn exports(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
         ("cors", "cors get --json"),
         ("encryption", "encrypt info --json"),
     ] {
-        let copy = format!(
-            "{admin} bucket config delete replica {kind}; mc {export} cairn/original | {admin} bucket config set replica {kind} -"
-        );
+        let set =
+            if kind == "lifecycle" { "lifecycle set replica --apply --rules" } else { &format!("bucket set replica --{kind}") };
+        let copy = format!("{admin} {set} none; mc {export} cairn/original | {admin} {set} -");
         suite.output(&mut page.shell(suite, &copy))?;
         let original = suite.output(&mut page.shell(suite, &format!("mc {export} cairn/original")))?;
         let replica = suite.output(&mut page.shell(suite, &format!("mc {export} cairn/replica")))?;

@@ -90,7 +90,7 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
             curl -sS --cacert "$CA" --aws-sigv4 aws:amz:us-east-1:iam -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
                 -d "Action=$action&Version=2010-05-08" "$ENDPOINT/"
         done
-        cairn admin tenant set-quota default --size 1GiB
+        cairn admin tenant set default --size 1GiB
         cairn admin tenant create leaving; cairn admin tenant terminate leaving --apply"#;
     let [mc, curl] = [MC, CURL].map(|tool| tool.program(&suite.context.workspace.tools()).with_file_name(""));
     suite.output(

@@ -91,11 +91,11 @@ impl Service {
         }
         let port = ports::port();
         let admin_port = ports::port();
-        let mut command = Command::new(context.cairn());
+        let mut command = crate::process::without_cairn_variables(context.cairn());
         command
             .args(["serve", "--domain", DOMAIN, "--data"])
             .arg(scratch.join("data"))
-            .args(["--listen", &format!("127.0.0.1:{port}"), "--admin-listen", &format!("127.0.0.1:{admin_port}")])
+            .args(["--listen", &format!("127.0.0.1:{port}"), "--health-listen", &format!("127.0.0.1:{admin_port}")])
             .args(options)
             .env("CAIRN_ROOT_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
             .env("CAIRN_ROOT_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)

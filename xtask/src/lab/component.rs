@@ -18,7 +18,7 @@ use super::plan::{Name, Place, Zone};
 const TAIL_BYTES: u64 = 64 * 1024;
 
 /// An environment variable that identifies a lab's processes while they are outside its named namespaces.
-const MARK: &str = "CAIRN_LAB_COMPONENT";
+const MARK: &str = "CAIRN_TEST_LAB_COMPONENT";
 
 /// The network that a process runs in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -15,84 +15,35 @@ use cairn_admin_api::{
     Audit, AuditState, AuditedContents, AuditedZone, Failure, FailureCode, NewAudit, describe_outage, endpoints, name_databases,
 };
 
-const NOT_COMPARED: &str = "An earlier release started this audit, so it does not compare objects with their checksums. To do \
-                            that, run `cairn admin data-audit start`.\n";
-
 /// The subcommands of `cairn admin data-audit`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum AuditCommand {
     /// Read and verify every object and every copy of its data; exits with 1 if it finds problems
-    Start {
-        /// Audit only this bucket, in --tenant or the default tenant [default: the whole store]
-        #[arg(long)]
-        bucket: Option<String>,
-        /// The bucket's tenant [default: the default tenant]
-        #[arg(long, requires = "bucket")]
-        tenant: Option<String>,
-        /// Bytes per second that all gateways read together, such as 200MB/s [default: 64MiB/s for each]
-        #[arg(long, value_name = "RATE", value_parser = value::rate_in(1 << 10..=1 << 40))]
-        bandwidth: Option<u64>,
-        /// Wait before findings are rechecked. A short wait can report writes in progress as problems [default: 60s]
-        #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
-        settle: Option<u64>,
-        /// Do not show the progress, but exit; the gateways continue the audit, also after a restart
-        #[arg(long)]
-        no_wait: bool,
-    },
+    Start(AuditOptions),
     /// Show the running or most recent audit; exits with 1 if it found problems
     Status,
     /// Stop the running audit
     Stop,
 }
 
-impl From<AuditCommand> for AuditOptions {
-    fn from(command: AuditCommand) -> Self {
-        match command {
-            AuditCommand::Start { bucket, tenant, bandwidth, settle, no_wait } => {
-                Self { bucket, tenant, bytes_per_second: bandwidth, settle_seconds: settle, no_wait, ..Self::default() }
-            }
-            AuditCommand::Status => Self { show: true, ..Self::default() },
-            AuditCommand::Stop => Self { stop: true, ..Self::default() },
-        }
-    }
-}
-
-/// The same as options, which the released command `audit` has.
+/// The options of `cairn admin data-audit start`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AuditOptions {
-    /// The only bucket to audit
-    #[arg(skip)]
-    pub bucket: Option<String>,
-    /// The bucket's tenant
-    #[arg(skip)]
-    pub tenant: Option<String>,
-    /// Read rate limit per second for all zones and gateways together, such as 200MB or 1GiB; a bare number is MiB. By default,
-    /// each gateway reads 64MiB
-    #[arg(long = "mebibytes-per-second", value_name = "SIZE", value_parser = parse_rate)]
-    pub bytes_per_second: Option<u64>,
-    /// Wait before findings are rechecked, such as 90s or 5m; a bare number is seconds. A short wait can report writes in
-    /// progress as problems [default: 60s]
-    #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
-    pub settle_seconds: Option<u64>,
-    /// Start the audit and exit; the gateways continue it, also after a restart
+    /// Audit only this bucket, in --tenant or the default tenant [default: the whole store]
     #[arg(long)]
-    pub no_wait: bool,
-    /// Show the running or most recent audit instead of starting one
-    #[arg(long, conflicts_with_all = ["no_wait", "bytes_per_second", "settle_seconds"])]
-    pub show: bool,
-    /// Stop the running audit
-    #[arg(long, conflicts_with_all = ["no_wait", "bytes_per_second", "settle_seconds", "show"])]
-    pub stop: bool,
-}
-
-/// Returns bytes per second.
-fn parse_rate(text: &str) -> Result<u64, String> {
-    value::check_not_bits(text).map_err(|error| error.to_string())?;
-    let bytes = value::size_or(text, 1 << 20).map_err(|error| error.to_string())?;
-    if !(1..=1 << 40).contains(&bytes) {
-        return Err("expected a size above 0 and at most 1TiB".to_owned());
-    }
-    Ok(bytes)
+    bucket: Option<String>,
+    /// The bucket's tenant [default: the default tenant]
+    #[arg(long, requires = "bucket")]
+    tenant: Option<String>,
+    /// Bytes per second that all gateways read together, such as 200MB/s [default: 64MiB/s for each]
+    #[arg(long, value_name = "RATE", value_parser = value::rate_in(1 << 10..=1 << 40))]
+    bandwidth: Option<u64>,
+    /// Wait before findings are rechecked. A short wait can report writes in progress as problems [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
+    settle: Option<u64>,
+    /// Do not show the progress, but exit; the gateways continue the audit, also after a restart
+    #[arg(long)]
+    no_wait: bool,
 }
 
 /// Returns whole seconds, rounded up.
@@ -105,21 +56,21 @@ fn parse_settle(text: &str) -> Result<u64, String> {
 }
 
 /// Runs the command. Fails if the audit ends without finding all data intact.
-pub async fn run(client: &Client, output: Output, options: AuditOptions) -> ClientResult<()> {
-    if options.stop {
-        let audit = client.call(endpoints::StopAudit()).await?;
-        return output.result(&audit, || text(&audit));
-    }
-    let mut audit =
-        if options.show { client.call(endpoints::GetAudit()).await? } else { start(client, output, &options).await? };
-    if !options.show && !options.no_wait {
-        audit = follow(client, output, &options, audit).await?;
-    }
+pub async fn run(client: &Client, output: Output, command: AuditCommand) -> ClientResult<()> {
+    let audit = match &command {
+        AuditCommand::Stop => {
+            let audit = client.call(endpoints::StopAudit()).await?;
+            return output.result(&audit, || text(&audit));
+        }
+        AuditCommand::Status => client.call(endpoints::GetAudit()).await?,
+        AuditCommand::Start(options) if options.no_wait => start(client, output, options).await?,
+        AuditCommand::Start(options) => follow(client, output, options, start(client, output, options).await?).await?,
+    };
     output.result(&audit, || text(&audit))?;
     let message = match audit.state {
         AuditState::Done if !is_intact(&audit) => "The audit found problems; see above. Nothing was deleted.",
         AuditState::Failed => "The audit could not check all data; see above.",
-        AuditState::Stopped if !options.show => "The audit was stopped before it finished.",
+        AuditState::Stopped if matches!(command, AuditCommand::Start(_)) => "The audit was stopped before it finished.",
         _ => return Ok(()),
     };
     Err(Failure::new(FailureCode::Internal, message))
@@ -128,8 +79,8 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
 /// Starts an audit, or returns the running one if it covers the same data.
 async fn start(client: &Client, output: Output, options: &AuditOptions) -> ClientResult<Audit> {
     let request = NewAudit {
-        bytes_per_second: options.bytes_per_second,
-        settle_seconds: options.settle_seconds,
+        bytes_per_second: options.bandwidth,
+        settle_seconds: options.settle,
         bucket: options.bucket.clone(),
         tenant: options.tenant.clone(),
     };
@@ -210,7 +161,7 @@ fn progress(audit: &Audit) -> String {
     }
     let read: u64 = audit.zones.iter().map(|zone| zone.good_bytes).sum();
     let versions = count(audit.objects.versions, "object", "objects");
-    let compared = audit.contents.map_or(0, |contents| contents.verified + contents.wrong + contents.unchecked.total());
+    let compared = audit.contents.verified + audit.contents.wrong + audit.contents.unchecked.total();
     match audit.state {
         AuditState::Objects => format!("Checking objects: {versions} so far."),
         AuditState::Copies => {
@@ -249,7 +200,7 @@ fn verdict(audit: &Audit) -> String {
     if let Some(outage) = describe_outage(&audit.unavailable_databases) {
         return format!("The result is unknown, because {outage}. These figures cover only the others.\n");
     }
-    let has_compared_all = audit.contents.is_some_and(|contents| contents.unchecked.total() == 0);
+    let has_compared_all = audit.contents.unchecked.total() == 0;
     match audit.state {
         AuditState::Done if audit.whole && has_compared_all => {
             "Healthy: all objects are complete, and every chunk is intact in all three zones.\n".to_owned()
@@ -283,10 +234,7 @@ pub fn text(audit: &Audit) -> String {
     if let Some(started) = &audit.started {
         let _ = writeln!(text, "The audit started at {started}.");
     }
-    match &audit.contents {
-        Some(compared) => text += &contents(compared),
-        None => text += NOT_COMPARED,
-    }
+    text += &contents(&audit.contents);
     if objects.broken > 0 {
         let broken = count(objects.broken, "object refers", "objects refer");
         let _ = writeln!(text, "ATTENTION: {broken} to data that no online zone can read.");
@@ -356,15 +304,14 @@ fn damaged_objects(audit: &Audit) -> String {
         row([&object.tenant, &(object.bucket.clone() + &trash), &printable(&object.key), &object.version_id, &object.problem])
     }));
     let damaged = count(audit.damaged_object_count, "object version", "object versions");
-    let wrong = audit.contents.map_or(0, |contents| contents.wrong);
-    let problem = if wrong > 0 { "cannot be read as stored" } else { "cannot be read in full" };
+    let problem = if audit.contents.wrong > 0 { "cannot be read as stored" } else { "cannot be read in full" };
     format!("\n{damaged} {problem}:\n{}{}", table(&rows), advice_on_damage(audit))
 }
 
 /// What to do about the damaged versions.
 fn advice_on_damage(audit: &Audit) -> String {
     let mut text = String::new();
-    let differing = audit.contents.map_or(0, |contents| contents.differing_chunks);
+    let differing = audit.contents.differing_chunks;
     if differing > 0 {
         text.push_str(
             "Cairn replaces a wrong copy only while all zones are online and the catalog awaits no review. If that was not so, \

@@ -4,7 +4,7 @@ use clap::Subcommand;
 
 use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
 use super::bucket_settings::BucketSettings;
-use super::{Steps, bucket_create, bucket_show, replaced};
+use super::{Steps, bucket_create, bucket_show};
 use crate::arguments::changes;
 use crate::output::Output;
 use crate::render::{self, bytes, count};
@@ -63,9 +63,6 @@ pub enum BucketCommand {
     /// It only adds versions and delete markers, copies no data, and can be undone by another rewind. A version that was deleted
     /// by its ID cannot come back.
     Rewind(super::rewind::RewindArguments),
-    #[command(flatten)]
-    #[allow(missing_docs, reason = "each of its subcommands has its own help")]
-    Replaced(replaced::OfBucket),
 }
 
 /// Runs the command.
@@ -106,6 +103,5 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         }
         BucketCommand::History(arguments) => super::history::run(client, output, arguments).await,
         BucketCommand::Rewind(arguments) => super::rewind::run(client, output, arguments).await,
-        BucketCommand::Replaced(command) => replaced::bucket(client, output, command).await,
     }
 }

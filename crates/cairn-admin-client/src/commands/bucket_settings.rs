@@ -192,7 +192,7 @@ impl Changes {
             documents,
             only_compares: false,
         };
-        client.check(bucket.change(endpoints::CheckBucketSettings, planned)).await
+        client.call(bucket.change(endpoints::CheckBucketSettings, planned)).await.map(drop)
     }
 
     pub(super) async fn apply(&self, client: &Client, bucket: &BucketArguments, steps: &mut Steps) -> ClientResult<()> {

@@ -161,11 +161,7 @@ pub async fn show_document(
         }
         _ => document(client, bucket, kind).await?,
     };
-    print_document(output, bucket, kind, &found)
-}
-
-pub fn print_document(output: Output, bucket: &BucketArguments, kind: &str, found: &BucketConfigDocument) -> ClientResult<()> {
     output.warnings(&found.warnings);
     let absence = format!("The bucket {} has no {kind} configuration.", bucket.name);
-    super::print_document(output, found, found.document.as_deref(), &absence)
+    super::print_document(output, &found, found.document.as_deref(), &absence)
 }

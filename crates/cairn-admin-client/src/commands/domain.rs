@@ -15,7 +15,6 @@ pub enum DomainCommand {
     ///
     /// Every request to that host then addresses the bucket, so do not add a name that clients use as their S3 endpoint. DNS and
     /// the TLS certificate must cover the name.
-    #[command(alias = "add")]
     Create {
         /// The host name, such as cdn.example.org
         domain: String,
@@ -44,7 +43,6 @@ pub enum DomainCommand {
         domain: String,
     },
     /// Delete a custom domain; its bucket stays
-    #[command(alias = "remove")]
     Delete {
         /// The host name
         domain: String,

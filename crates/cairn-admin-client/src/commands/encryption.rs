@@ -58,12 +58,6 @@ pub enum MasterKeyCommand {
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Replaced by `cairn admin master-key delete`; this one does not preview
-    #[command(hide = true)]
-    Destroy {
-        /// The key's ID, from `cairn admin master-key status`
-        id: String,
-    },
 }
 
 /// The subcommands of `cairn admin kms`.
@@ -146,7 +140,7 @@ pub async fn run_master_key(client: &Client, output: Output, command: MasterKeyC
         MasterKeyCommand::Delete { id, confirmation } if !confirmation.apply => {
             return preview_deletion(client, output, &id).await;
         }
-        MasterKeyCommand::Delete { id, .. } | MasterKeyCommand::Destroy { id } => {
+        MasterKeyCommand::Delete { id, .. } => {
             (client.call(endpoints::DestroyMasterKey(id)).await?, "Destroyed the master key.\n\n")
         }
     };

@@ -59,14 +59,6 @@ pub enum UserCommand {
         #[command(flatten)]
         policies: PolicyOptions,
     },
-    /// Replaced by `cairn admin user set --name`
-    #[command(hide = true)]
-    Rename {
-        /// The user's name
-        name: String,
-        /// Its new name
-        new_name: String,
-    },
     /// Stop all keys and temporary credentials of a user within a second
     Disable {
         /// The user's name
@@ -118,22 +110,6 @@ pub enum GroupCommand {
         /// Its policies.
         #[command(flatten)]
         policies: PolicyOptions,
-    },
-    /// Replaced by `cairn admin group set --user`
-    #[command(hide = true)]
-    Add {
-        /// The group's name
-        group: String,
-        /// The user's name
-        user: String,
-    },
-    /// Replaced by `cairn admin group set --remove-user`
-    #[command(hide = true)]
-    Remove {
-        /// The group's name
-        group: String,
-        /// The user's name
-        user: String,
     },
     /// Delete a group that has no users
     Delete {
@@ -188,42 +164,6 @@ pub enum HolderCommand {
         #[arg(long, value_name = "POLICY")]
         document: Option<String>,
     },
-    /// Replaced by `set --attach`
-    #[command(hide = true)]
-    Attach {
-        /// Its name
-        name: String,
-        /// The names of the policies, from `cairn admin policy list`
-        #[arg(required = true, value_name = "POLICY")]
-        policies: Vec<String>,
-    },
-    /// Replaced by `set --detach`
-    #[command(hide = true)]
-    Detach {
-        /// Its name
-        name: String,
-        /// The names of the policies
-        #[arg(required = true, value_name = "POLICY")]
-        policies: Vec<String>,
-    },
-    /// Replaced by `set --inline NAME=FILE`
-    #[command(hide = true)]
-    PutPolicy {
-        /// Its name
-        name: String,
-        /// The inline policy's name
-        policy: String,
-        /// The policy (JSON); - is standard input
-        file: PathBuf,
-    },
-    /// Replaced by `set --inline NAME=none`
-    #[command(hide = true)]
-    DeletePolicy {
-        /// Its name
-        name: String,
-        /// The inline policy's name
-        policy: String,
-    },
 }
 
 /// The subcommands of `cairn admin policy`.
@@ -240,7 +180,6 @@ pub enum PolicyCommand {
         existing: Existing,
     },
     /// Replace a policy's text within a second; five versions are kept, among them the one that it replaces
-    #[command(alias = "update")]
     Set {
         /// The policy's name
         name: String,
@@ -250,15 +189,6 @@ pub enum PolicyCommand {
         /// Put this earlier version into effect instead, such as v1
         #[arg(long, value_name = "VERSION", conflicts_with = "file")]
         default_version: Option<String>,
-    },
-    /// Replaced by `cairn admin policy set --default-version`
-    #[command(hide = true)]
-    SetDefault {
-        /// The policy's name
-        name: String,
-        /// The version, such as v1
-        #[arg(value_name = "VERSION")]
-        version_id: String,
     },
     /// List the managed policies
     List,
@@ -271,15 +201,6 @@ pub enum PolicyCommand {
         document: bool,
         /// With --document, this version, such as v1 [default: the one in effect]
         #[arg(long, value_name = "VERSION", requires = "document")]
-        version_id: Option<String>,
-    },
-    /// Replaced by `cairn admin policy show --document`
-    #[command(hide = true)]
-    Get {
-        /// The policy's name
-        name: String,
-        /// The version, such as v1 [default: the one in effect]
-        #[arg(value_name = "VERSION")]
         version_id: Option<String>,
     },
     /// Delete a policy that is not attached
@@ -317,21 +238,12 @@ struct Creation {
 }
 
 impl HolderCommand {
-    fn request(self) -> ClientResult<Request> {
-        let none = EntityChange::default();
-        Ok(match self {
+    fn request(self) -> Request {
+        match self {
             Self::List => Request::List,
             Self::Show { name, document: None } => Request::Show(name),
             Self::Show { name, document: Some(policy) } => Request::ShowInline { name, policy },
-            Self::Attach { name, policies } => Request::Change(name, EntityChange { attach: policies, ..none }),
-            Self::Detach { name, policies } => Request::Change(name, EntityChange { detach: policies, ..none }),
-            Self::PutPolicy { name, policy, file } => {
-                Request::Change(name, EntityChange { inline: [(policy, Some(read_document(&file)?))].into(), ..none })
-            }
-            Self::DeletePolicy { name, policy } => {
-                Request::Change(name, EntityChange { inline: [(policy, None)].into(), ..none })
-            }
-        })
+        }
     }
 }
 
@@ -347,11 +259,10 @@ pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCo
         UserCommand::Set { name, new_name, join, leave, policies } => {
             Request::Change(name, EntityChange { name: new_name, join, leave, ..policies.change()? })
         }
-        UserCommand::Rename { name, new_name } => Request::Change(name, EntityChange { name: Some(new_name), ..none }),
         UserCommand::Disable { name } => Request::Change(name, EntityChange { enabled: Some(false), ..none }),
         UserCommand::Enable { name } => Request::Change(name, EntityChange { enabled: Some(true), ..none }),
         UserCommand::Delete { name, with_keys } => Request::Delete { name, with_keys },
-        UserCommand::Shared(command) => command.request()?,
+        UserCommand::Shared(command) => command.request(),
     };
     send(client, output, arguments.tenant, USER, request).await
 }
@@ -359,20 +270,18 @@ pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCo
 /// Runs `cairn admin group`.
 pub async fn group(client: &Client, output: Output, arguments: InOneTenant<GroupCommand>) -> ClientResult<()> {
     let none = EntityChange::default();
-    let (kind, request) = match arguments.command {
+    let request = match arguments.command {
         GroupCommand::Create { name, attach, existing } => {
-            (GROUP, Request::Create(Creation { change: EntityChange { name: Some(name), attach, ..none }, existing, file: None }))
+            Request::Create(Creation { change: EntityChange { name: Some(name), attach, ..none }, existing, file: None })
         }
         GroupCommand::Set { name, join, leave, policies } => {
             change_group(client, InTenant { tenant: arguments.tenant.clone() }, &name, &leave, policies.change()?, &join).await?;
-            (GROUP, Request::Show(name))
+            Request::Show(name)
         }
-        GroupCommand::Add { group, user } => (USER, Request::Change(user, EntityChange { join: vec![group], ..none })),
-        GroupCommand::Remove { group, user } => (USER, Request::Change(user, EntityChange { leave: vec![group], ..none })),
-        GroupCommand::Delete { name } => (GROUP, Request::Delete { name, with_keys: false }),
-        GroupCommand::Shared(command) => (GROUP, command.request()?),
+        GroupCommand::Delete { name } => Request::Delete { name, with_keys: false },
+        GroupCommand::Shared(command) => command.request(),
     };
-    send(client, output, arguments.tenant, kind, request).await
+    send(client, output, arguments.tenant, GROUP, request).await
 }
 
 /// One request of `cairn admin group set`, which changes the group or one of its users.
@@ -422,7 +331,7 @@ async fn change_group(
         }
         let request =
             endpoints::CheckEntityChange(step.kind.path.to_owned(), step.name.to_owned(), tenant.clone(), step.change.clone());
-        client.check(request).await?;
+        client.call(request).await?;
         validated.push(step);
     }
 
@@ -452,12 +361,9 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
             let document = file.as_deref().map(read_document).transpose()?;
             Request::Change(name, EntityChange { document, default_version, ..none })
         }
-        PolicyCommand::SetDefault { name, version_id } => {
-            Request::Change(name, EntityChange { default_version: Some(version_id), ..none })
-        }
         PolicyCommand::List => Request::List,
         PolicyCommand::Show { name, document: false, .. } => Request::Show(name),
-        PolicyCommand::Show { name, version_id, .. } | PolicyCommand::Get { name, version_id } => {
+        PolicyCommand::Show { name, version_id, .. } => {
             let policy =
                 client.call(endpoints::GetEntity(POLICY.path.to_owned(), name, InTenant { tenant: arguments.tenant })).await?;
             let wanted = version_id.as_deref().unwrap_or_else(|| default_version(&policy));

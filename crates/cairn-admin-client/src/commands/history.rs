@@ -25,7 +25,7 @@ pub struct HistoryArguments {
     #[arg(long, group = "selection")]
     settings: bool,
     /// Only the changes that were made with this access key or its temporary credentials
-    #[arg(long, alias = "access-key", value_name = "ID")]
+    #[arg(long, value_name = "ID")]
     access_key_id: Option<String>,
     /// Nothing before this time, such as "2027-01-31 18:00" (UTC) or "2h ago"
     #[arg(long, value_name = "TIME")]

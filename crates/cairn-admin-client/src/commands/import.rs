@@ -43,16 +43,6 @@ pub enum ImportCommand {
     ///
     /// What cannot be translated exactly is narrowed or left out, and reported. Only --sync changes what exists.
     Users(ImportUsers),
-    /// Replaced by `cairn admin import start --dry-run`
-    #[command(hide = true)]
-    Plan {
-        /// The buckets.
-        #[command(flatten)]
-        selection: Selection,
-        /// Check that every version can be read, and not only the first 1,000 of each bucket
-        #[arg(long)]
-        check_all: bool,
-    },
     /// Create the buckets and copy them in the background; run it again to catch up, or to change the options
     Start {
         /// The buckets.
@@ -119,7 +109,6 @@ pub enum ImportCommand {
     #[command(hide = true)]
     CheckPolicies,
     /// End an import: before the switch this moves the copy to the trash, and after it the bucket stays
-    #[command(alias = "cancel")]
     Stop {
         /// The buckets.
         #[command(flatten)]
@@ -244,9 +233,7 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
         ImportCommand::Users(arguments) => import_users::run(client, output, arguments).await,
         ImportCommand::Accept(arguments) => findings::accept(client, output, arguments).await,
         ImportCommand::CheckPolicies => findings::check_policies(client, output).await,
-        ImportCommand::Plan { selection, check_all } | ImportCommand::Start { selection, dry_run: true, check_all, .. } => {
-            plan(client, output, &selection, check_all).await
-        }
+        ImportCommand::Start { selection, dry_run: true, check_all, .. } => plan(client, output, &selection, check_all).await,
         ImportCommand::Switch { selection, force } => switch(client, output, &selection, force).await,
         ImportCommand::Wait { selection, timeout } => wait(client, output, &selection, timeout.limit).await,
         ImportCommand::Status { source, tenant, all_keys } => {

@@ -27,7 +27,7 @@ pub enum JobCommand {
         /// The job's name, such as repair
         name: String,
         /// Bytes per second for repair, quarantine, conversion, compaction or scrub, such as 200MiB, or default
-        #[arg(long, alias = "rate", value_name = "RATE", group = CHANGES)]
+        #[arg(long, value_name = "RATE", group = CHANGES)]
         #[arg(value_parser = or_default(value::rate_in(NewJobRate::BYTES)))]
         bandwidth: Option<OrNone<u64>>,
         /// Actions per second for lifecycle or deletion, or default

@@ -96,7 +96,7 @@ pub enum KeyCommand {
         #[arg(long, requires = "readonly")]
         whole_tenant: bool,
         /// Keep only reading and listing
-        #[arg(long = "read-only", alias = "readonly")]
+        #[arg(long = "read-only")]
         readonly: bool,
     },
     /// Stop an access key and its temporary credentials within a second, until you enable it again
@@ -104,7 +104,6 @@ pub enum KeyCommand {
     /// Let a disabled access key work again
     Enable(KeyArguments),
     /// Revoke an access key for good; it stops working within a second
-    #[command(alias = "revoke")]
     Delete(KeyArguments),
 }
 
@@ -157,7 +156,7 @@ pub struct Permissions {
     #[arg(long, conflicts_with = "buckets")]
     pub whole_tenant: bool,
     /// Allow only reading and listing
-    #[arg(long = "read-only", alias = "readonly")]
+    #[arg(long = "read-only")]
     pub readonly: bool,
     /// Allow only objects whose keys start with this text, such as photos/, and listings under it
     #[arg(long)]
@@ -264,6 +263,7 @@ impl KeyOptions {
         let scope = permissions.scope()?;
         let Permissions { tenant, account, description, .. } = permissions;
         Ok(NewKey {
+            managed_by: None,
             grants,
             user,
             manage_users,

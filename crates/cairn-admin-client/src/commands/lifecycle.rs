@@ -34,15 +34,6 @@ pub enum LifecycleCommand {
     Show(BucketArguments),
     /// Show the progress and lag of every bucket that has an enabled rule
     Status(BucketSelection),
-    /// Replaced by `cairn admin lifecycle show` and `set`
-    #[command(hide = true)]
-    Preview {
-        /// The bucket.
-        #[command(flatten)]
-        bucket: BucketArguments,
-        /// The rules [default: the bucket's rules]
-        file: Option<PathBuf>,
-    },
 }
 
 /// The arguments of `cairn admin lifecycle set`.
@@ -113,10 +104,6 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
         LifecycleCommand::Status(selection) => {
             let all = client.list_known(endpoints::ListLifecycle(Page::default())).await?;
             output.known_list(&selection.select(client, all, |item| (&item.tenant, &item.bucket)).await?, status)
-        }
-        LifecycleCommand::Preview { bucket, file } => {
-            let total = examine(client, output, &bucket, file.as_deref().map(read_document).transpose()?).await?;
-            output.verbatim(&total, || warned(&total.warnings) + &preview(&bucket.name, &total.counts))
         }
     }
 }

@@ -15,7 +15,7 @@ pub struct RateOptions {
     #[arg(long, value_name = "COUNT", group = CHANGES, value_parser = or_none(requests_per_second))]
     pub(super) requests: Option<OrNone<u64>>,
     /// Bytes per second of uploads and downloads together, such as 100MiB/s, or none
-    #[arg(long, alias = "bytes", value_name = "RATE", group = CHANGES)]
+    #[arg(long, value_name = "RATE", group = CHANGES)]
     #[arg(value_parser = or_none(rate_in(RateLimit::BYTES_PER_SECOND_MIN..=u64::MAX)))]
     pub(super) bandwidth: Option<OrNone<u64>>,
 }
@@ -79,16 +79,6 @@ fn line(name: &str, limit: Option<u64>, format: fn(u64) -> String) -> Vec<String
     row([name, &limit.map_or_else(|| "no limit".to_owned(), format)])
 }
 
-fn rate_lines(rate: RateLimit) -> [Vec<String>; 2] {
-    [line("Requests per second", rate.requests_per_second, number), line("Bytes per second", rate.bytes_per_second, bytes)]
-}
-
-pub(super) fn of_bucket(name: &str, rate: RateLimit) -> String {
-    let mut rows = vec![row(["BUCKET", name])];
-    rows.extend(rate_lines(rate));
-    table(&rows)
-}
-
 pub(crate) fn deletion(termination: &Termination) -> String {
     if termination.has_begun { "begun".to_owned() } else { format!("after {} UTC", minute(&termination.due)) }
 }
@@ -102,7 +92,10 @@ pub(crate) fn state(state: TenantState) -> &'static str {
 }
 
 pub(super) fn of_tenant(limits: &TenantLimits) -> String {
-    let quota = [
+    let mut rows = vec![
+        row(["TENANT", &limits.tenant]),
+        line("Requests per second", limits.rate.requests_per_second, number),
+        line("Bytes per second", limits.rate.bytes_per_second, bytes),
         line("Buckets", limits.buckets_max, number),
         line("Size", limits.bytes_max, bytes),
         row(["Size in use", &in_use(limits, limits.used_bytes)]),
@@ -110,9 +103,6 @@ pub(super) fn of_tenant(limits: &TenantLimits) -> String {
         line("Longest retention", limits.retention_days_max.map(u64::from), |days| count(days, "day", "days")),
         row(["State", state(limits.state)]),
     ];
-    let mut rows = vec![row(["TENANT", &limits.tenant])];
-    rows.extend(rate_lines(limits.rate));
-    rows.extend(quota);
     if let Some(termination) = &limits.termination {
         rows.push(row(["Deletion", &deletion(termination)]));
     }

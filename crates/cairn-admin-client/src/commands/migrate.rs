@@ -23,11 +23,7 @@ pub enum MigrateCommand {
         to: PathBuf,
     },
     /// Show the migration's progress
-    Status {
-        /// Wait until the initial copy is complete
-        #[arg(long, hide = true)]
-        wait: bool,
-    },
+    Status,
     /// Wait until the initial copy is complete
     Wait(Timeout),
     /// Freeze writes, copy and verify the rest, and leave this store read-only
@@ -40,15 +36,14 @@ pub enum MigrateCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> ClientResult<()> {
-    let awaits_copy = matches!(command, MigrateCommand::Status { wait: true } | MigrateCommand::Wait(_));
+    let awaits_copy = matches!(command, MigrateCommand::Wait(_));
     let migration = match command {
         MigrateCommand::Start { to } => {
             let path = std::path::absolute(&to).unwrap_or(to);
             let configuration = path.to_str().ok_or_else(|| Failure::invalid("the path of --to is not valid UTF-8"))?.to_owned();
             client.call(endpoints::StartMigration(NewMigration { configuration })).await?
         }
-        MigrateCommand::Status { wait: false } => client.call(endpoints::GetMigration()).await?,
-        MigrateCommand::Status { wait: true } => wait_for_copy(client, output, None).await?,
+        MigrateCommand::Status => client.call(endpoints::GetMigration()).await?,
         MigrateCommand::Wait(timeout) => wait_for_copy(client, output, timeout.limit).await?,
         MigrateCommand::Stop => client.call(endpoints::StopMigration()).await?,
         MigrateCommand::Finish => finish(client, output).await?,
@@ -181,7 +176,7 @@ mod tests {
         let done = text(&migration(MigrationState::Done, None));
         assert!(done.contains("Start gateways with /etc/cairn/new.toml") && done.contains("1.2 s at most"), "{done}");
         assert!(
-            done.ends_with("2 rows written, 1.0 MiB of object data copied, 61 s elapsed; 12,345 rows compared in this pass.\n"),
+            done.ends_with("2 rows written, 1.00 MiB of object data copied, 61 s elapsed; 12,345 rows compared in this pass.\n"),
             "{done}"
         );
         let following = text(&migration(MigrationState::Following, Some("why")));

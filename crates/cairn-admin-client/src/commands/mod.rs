@@ -31,7 +31,6 @@ pub mod person;
 mod promote;
 pub mod public_access;
 pub mod remote;
-mod replaced;
 pub mod replication;
 mod replication_policy;
 pub mod rewind;

@@ -29,7 +29,6 @@ pub enum PersonCommand {
     /// End a person's sessions, revoke their own keys, and show the keys that they made for others
     ///
     /// Remove their role at the identity provider first, or they can sign on again.
-    #[command(alias = "remove")]
     Delete {
         /// The person's ID, or their name if it is unique
         id: String,

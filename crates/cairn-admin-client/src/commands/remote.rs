@@ -258,7 +258,6 @@ pub enum RemoteCommand {
     ///
     /// The gateway connects to it first, and stores its secret encrypted. `cairn admin bucket set BUCKET --notify NAME` then
     /// sends a bucket's events to a webhook or a topic.
-    #[command(alias = "add")]
     Create(Box<AddArguments>),
     /// Change some settings of a remote, and keep the others
     Set(Box<SetArguments>),
@@ -270,7 +269,6 @@ pub enum RemoteCommand {
         name: String,
     },
     /// Delete a remote, and the records of its complete imports; their buckets stay
-    #[command(alias = "remove")]
     Delete {
         /// The remote's name
         name: String,

@@ -74,7 +74,6 @@ pub enum ReplicationCommand {
     /// List the versions and delete markers of a bucket that could not be replicated; this reads the whole bucket's metadata
     Failures(BucketArguments),
     /// Compare a bucket with its replica in the background, send what is missing, and retry what has failed
-    #[command(alias = "retry")]
     Compare {
         /// The bucket
         #[command(flatten)]
@@ -267,12 +266,7 @@ fn status(queues: &[Queue]) -> String {
         let Some(last) = verified else { continue };
         let _ = match &last.coverage {
             Some(coverage) if !coverage.locks.known => writeln!(text, "\nThe locks of {bucket} are unknown. {POLICY_ADVICE}"),
-            None => {
-                writeln!(
-                    text,
-                    "\nThe locks of {bucket} are unknown until it is verified after `cairn admin upgrade finalize-format --apply`."
-                )
-            }
+            None => writeln!(text, "\nThe locks of {bucket} are unknown until it is verified again."),
             Some(_) => Ok(()),
         };
     }

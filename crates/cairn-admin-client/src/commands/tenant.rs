@@ -1,14 +1,14 @@
 //! `cairn admin tenant`.
 
 use cairn_admin_api::{
-    AdoptTenant, BlockLevel, Failure, FailureCode, KeyFilter, NewTenant, NewTenantState, RateLimit, RetentionLimit, SizeQuota,
-    TenantLimits, TenantQuota, TenantSearch, TenantState, endpoints,
+    AdoptTenant, BlockLevel, Failure, KeyFilter, NewTenant, NewTenantState, RetentionLimit, SizeQuota, TenantLimits, TenantQuota,
+    TenantSearch, TenantState, endpoints,
 };
 use clap::{Args, Subcommand};
 
 use super::existing::{Existing, Found};
 use super::limits::{self, RateOptions};
-use super::{Steps, public_access, replaced};
+use super::{Steps, public_access};
 use crate::arguments::{CHANGES, OrNone, any_count, changes, days, or_none};
 use crate::output::Output;
 use crate::render::facts::{Facts, names};
@@ -61,9 +61,6 @@ pub enum TenantCommand {
         #[arg(long)]
         uid: String,
     },
-    #[command(flatten)]
-    #[allow(missing_docs, reason = "each of its subcommands has its own help")]
-    Replaced(replaced::OfTenant),
     /// Stop a tenant's keys, public buckets, websites and administrators within a second
     ///
     /// Its data is kept and metered, and its lifecycle rules pause.
@@ -71,7 +68,7 @@ pub enum TenantCommand {
         /// The tenant's name
         name: String,
         /// Refuse only changes, apart from those that take access away
-        #[arg(long, alias = "readonly")]
+        #[arg(long)]
         read_only: bool,
     },
     /// End a tenant's suspension, and undo its termination; its lifecycle rules then expire what is due
@@ -108,22 +105,11 @@ pub struct LimitOptions {
 }
 
 impl LimitOptions {
-    /// Checks, before a tenant is created, that the gateway will accept these limits. Some need a minimum store format.
-    async fn validate(self, client: &Client) -> ClientResult<()> {
+    /// Checks, before a tenant is created, that the gateway will accept these limits.
+    fn validate(self) -> ClientResult<()> {
         const RETENTION_DAYS_MAX: u32 = 36_500;
-        let has_limits =
-            OrNone::or_keep(self.size, None).is_some() || self.rates.applied_to(RateLimit::default()) != RateLimit::default();
-        let needed_format = match OrNone::or_keep(self.max_retention, None) {
-            Some(days) if days > RETENTION_DAYS_MAX => {
-                return Err(Failure::invalid(format!("--max-retention must be at most {RETENTION_DAYS_MAX} days")));
-            }
-            Some(_) => 4,
-            None if has_limits => 3,
-            None => return Ok(()),
-        };
-        if client.call(endpoints::GetUpgrade()).await?.format < needed_format {
-            let message = "these limits need a finalized upgrade; see `cairn admin upgrade status`. Nothing was changed.";
-            return Err(Failure::new(FailureCode::InUse, message));
+        if OrNone::or_keep(self.max_retention, None).is_some_and(|days| days > RETENTION_DAYS_MAX) {
+            return Err(Failure::invalid(format!("--max-retention must be at most {RETENTION_DAYS_MAX} days")));
         }
         Ok(())
     }
@@ -198,7 +184,7 @@ async fn set_state(client: &Client, output: Output, name: String, state: TenantS
 pub async fn run(client: &Client, output: Output, command: TenantCommand) -> ClientResult<()> {
     match command {
         TenantCommand::Create { name, uid, reuse_name, existing, limits } => {
-            limits.validate(client).await?;
+            limits.validate()?;
             let request = NewTenant { name, uid, reuse_name };
             let Some(mut made) = existing.accept(client.call(endpoints::CreateTenant(request.clone())).await)? else {
                 return reuse(client, output, request, limits).await;
@@ -224,7 +210,6 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
             let set = client.call(endpoints::GetTenantLimits(name)).await?;
             output.result(&set, || limits::of_tenant(&set))
         }
-        TenantCommand::Replaced(command) => replaced::tenant(client, output, command).await,
         TenantCommand::Terminate(arguments) => super::terminate::run(client, output, arguments).await,
         TenantCommand::Suspend { name, read_only } => {
             set_state(client, output, name, if read_only { TenantState::ReadOnly } else { TenantState::Suspended }).await

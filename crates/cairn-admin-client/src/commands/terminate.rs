@@ -26,7 +26,7 @@ pub struct TerminateArguments {
     #[arg(long)]
     lift_locks: bool,
     /// Let the tenant read its data during the grace period
-    #[arg(long, alias = "readonly")]
+    #[arg(long)]
     read_only: bool,
     #[command(flatten)]
     confirmation: Confirmation,

@@ -128,7 +128,9 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
         TrashCommand::Purge { bucket, confirmation } if confirmation.apply => {
-            purge(client, output, bucket.id(client).await?).await
+            let id = bucket.id(client).await?;
+            let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
+            output.result(&done, || format!("Purged {id}. The deletion of its contents starts within ten minutes.\n"))
         }
         TrashCommand::Purge { bucket, .. } => {
             let found = bucket.only(bucket.matching(client).await?)?;
@@ -144,23 +146,6 @@ fn with_tip_for_objects(mut failure: Failure) -> Failure {
         failure.message += ". The trash holds only whole buckets. For a deleted object, see `cairn admin bucket rewind --help`.";
     }
     failure
-}
-
-/// Runs the older command `bucket purge`. That command has no preview, so it accepts only an ID and refuses a bucket's name.
-pub(super) async fn purge_by_id(client: &Client, output: Output, bucket: TrashedArguments) -> ClientResult<()> {
-    let id = bucket.id(client).await?;
-    let name = bucket.name;
-    if id != name {
-        let message =
-            format!("this command takes an ID, and {name} is in the trash as {id}. Run `cairn admin trash purge {id}`.");
-        return Err(Failure::new(FailureCode::NotFound, message));
-    }
-    purge(client, output, id).await
-}
-
-async fn purge(client: &Client, output: Output, id: String) -> ClientResult<()> {
-    let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
-    output.result(&done, || format!("Purged {id}. The deletion of its contents starts within ten minutes.\n"))
 }
 
 fn table(items: &[TrashedBucket]) -> String {

@@ -7,6 +7,12 @@ use crate::arguments::{Confirmation, NOT_APPLIED};
 use crate::output::Output;
 use crate::{Client, ClientResult};
 
+/// The protections that hold only once the upgrade is finalized, because a gateway of the previous release ignores them.
+const WAITING: &str = "These protections hold only once it is finalized:\n\
+    - No gateway brings back a deleted, rotated or replaced key, or reuses the name of a deleted tenant.\n\
+    - The keys of people who no longer sign in expire on every gateway.\n\
+    - A description that an administrator types cannot pass for that of a manifest or the operator.\n";
+
 /// The subcommands of `cairn admin upgrade`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum UpgradeCommand {
@@ -14,12 +20,9 @@ pub enum UpgradeCommand {
     Status,
     /// Switch the store to the new format and lock out older gateways; this cannot be undone
     ///
-    /// Run this once every gateway is upgraded and you no longer need to roll back. It enables the features that need the new
-    /// format. Older gateways fail every request afterwards. If it is interrupted, run it again.
+    /// Run this once every gateway is upgraded and you no longer need to roll back. Upgrade the operator and every
+    /// `cairn` client first. Older gateways fail every request afterwards. If it is interrupted, run it again.
     FinalizeFormat(Confirmation),
-    /// Replaced by `cairn admin upgrade finalize-format`; this one does not preview
-    #[command(hide = true)]
-    Finalize,
 }
 
 /// Runs the command.
@@ -30,7 +33,7 @@ pub async fn run(client: &Client, output: Output, command: UpgradeCommand) -> Cl
             let status = client.call(endpoints::GetUpgrade()).await?;
             return output.result(&status, || text(&status) + if status.finalized { "" } else { NOT_APPLIED });
         }
-        UpgradeCommand::FinalizeFormat(_) | UpgradeCommand::Finalize => client.call(endpoints::FinalizeUpgrade(Empty {})).await?,
+        UpgradeCommand::FinalizeFormat(_) => client.call(endpoints::FinalizeUpgrade(Empty {})).await?,
     };
     output.result(&status, || text(&status))
 }
@@ -52,6 +55,7 @@ fn text(status: &UpgradeStatus) -> String {
     let state: &str = if status.can_roll_back {
         &format!(
             "The upgrade is not finalized, so it can be rolled back to a release that supports format {required}.\n\
+             {WAITING}\
              When every gateway is upgraded and you no longer need to roll back, run \
              `cairn admin upgrade finalize-format --apply`.\n"
         )

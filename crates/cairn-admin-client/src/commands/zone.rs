@@ -69,16 +69,6 @@ pub enum ZoneCommand {
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Replaced by `cairn admin zone abandon-volume`; this one previews only with --dry-run
-    #[command(hide = true)]
-    GiveUpVolume {
-        /// The volumes.
-        #[command(flatten)]
-        volumes: LostVolumes,
-        /// Change nothing
-        #[arg(long)]
-        dry_run: bool,
-    },
     /// Move all chunks off a SeaweedFS volume server, so that it can be turned off
     ///
     /// Every chunk keeps all its copies or shards meanwhile. `cairn admin zone status` shows the progress.
@@ -87,17 +77,14 @@ pub enum ZoneCommand {
         name: String,
         /// The server's HTTP host and port, as its master lists them
         server: String,
-        /// Let the server take writes again
-        #[arg(long, hide = true)]
-        cancel: bool,
         /// Show how much data would be affected, and change nothing
         #[arg(long)]
         dry_run: bool,
         /// Proceed even if shards of a chunk have to share a disk. The erasure-coded classes then accept shared disks
-        #[arg(long, conflicts_with = "cancel")]
+        #[arg(long)]
         accept_shared_disks: bool,
         /// Proceed even if another zone is not healthy
-        #[arg(long, conflicts_with = "cancel")]
+        #[arg(long)]
         accept_unhealthy_zones: bool,
     },
     /// Stop a drain, and let the server take writes again
@@ -154,15 +141,14 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
             }
             Ok(())
         }
-        ZoneCommand::GiveUpVolume { volumes, dry_run } => decommission(client, output, volumes, dry_run).await,
         ZoneCommand::Undrain { name, server } => {
             let request =
                 DrainServer { server, cancel: true, dry_run: false, accept_shared_disks: false, accept_unhealthy_zones: false };
             drain(client, output, &name, request).await
         }
-        ZoneCommand::Drain { name, server, cancel, dry_run, accept_shared_disks, accept_unhealthy_zones } => {
-            drain(client, output, &name, DrainServer { server, cancel, dry_run, accept_shared_disks, accept_unhealthy_zones })
-                .await
+        ZoneCommand::Drain { name, server, dry_run, accept_shared_disks, accept_unhealthy_zones } => {
+            let request = DrainServer { server, cancel: false, dry_run, accept_shared_disks, accept_unhealthy_zones };
+            drain(client, output, &name, request).await
         }
     }
 }
@@ -240,9 +226,6 @@ async fn drain(client: &Client, output: Output, name: &str, request: DrainServer
     let drained = client.call(endpoints::DrainServer(name.to_owned(), request.clone())).await?;
     let server = &request.server;
     output.result(&drained, || {
-        if request.cancel && drained.dry_run {
-            return format!("Dry run: the drain of {server} can be cancelled. Nothing was changed.\n");
-        }
         if request.cancel {
             return format!(
                 "Cancelled the drain of {server}. It takes writes again, except in the volumes that were already drained.\n"

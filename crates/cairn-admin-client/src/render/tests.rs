@@ -22,6 +22,7 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         missing_volumes: Vec::new(),
         quarantined_volumes: Vec::new(),
         slow_disks: Vec::new(),
+        awaits_tls: false,
     }
 }
 
@@ -72,9 +73,9 @@ fn zone_status_is_aligned_and_explained() {
     assert_eq!(
         text,
         "\
-geneva   voting      incarnation 1  123 chunks, 4.5 MiB  /srv/geneva
+geneva   voting      incarnation 1  123 chunks, 4.50 MiB  /srv/geneva
 gland    rebuilding  copying the catalog: 1,234 rows so far (its directory was empty)
-lucerne  voting      incarnation 1  1 chunk, 12 B        /srv/lucerne
+lucerne  voting      incarnation 1  1 chunk, 12 B         /srv/lucerne
 
 Writes are accepted.
 Repair: nothing to repair in the online zones.
@@ -93,7 +94,7 @@ fn a_zone_whose_chunks_are_being_copied_is_not_shown_as_healthy() {
     let gland = Zone { rebuild, ..voting("gland", 1, 1024) };
     assert!(!gland.is_healthy());
     let text = store_status(&status(vec![gland]));
-    assert!(text.starts_with("gland  rebuilding  incarnation 1  1 chunk, 1.0 KiB of 4.0 KiB copied (25%)"), "{text}");
+    assert!(text.starts_with("gland  rebuilding  incarnation 1  1 chunk, 1.00 KiB of 4.00 KiB copied (25%)"), "{text}");
     assert!(text.contains("Zone gland is being rebuilt from the other zones: about 25%"), "{text}");
 }
 
@@ -110,10 +111,10 @@ fn every_phase_is_rendered() {
     assert_eq!(line(ZonePhase::Opening), "z|opening|/srv/z");
     assert_eq!(line(ZonePhase::Voting), "z|voting|incarnation 1|chunk store unavailable: no reason given (/srv/z)");
     let roomy = Zone { chunks: Some(Chunks { count: 2, bytes: 2048, free_bytes: Some(3 << 40) }), ..voting("z", 0, 0) };
-    assert_eq!(zone(&roomy)[3], "2 chunks, 2.0 KiB, 3.0 TiB free");
+    assert_eq!(zone(&roomy)[3], "2 chunks, 2.00 KiB, 3.00 TiB free");
     let slow = Zone { takes_writes: false, ..voting("z", 2, 2048) };
-    assert_eq!(zone(&slow)[3], "2 chunks, 2.0 KiB, slow or failing: skipped for writes");
-    assert_eq!(zone(&Zone { is_full: true, ..slow })[3], "2 chunks, 2.0 KiB, full: skipped for writes");
+    assert_eq!(zone(&slow)[3], "2 chunks, 2.00 KiB, slow or failing: skipped for writes");
+    assert_eq!(zone(&Zone { is_full: true, ..slow })[3], "2 chunks, 2.00 KiB, full: skipped for writes");
 }
 
 #[test]
@@ -142,7 +143,7 @@ fn rejected_writes_and_lost_chunks_are_reported() {
     };
     let text = store_status(&bad);
     assert!(text.contains("Writes are REJECTED: 1 of 3 zones can be written.\n"), "{text}");
-    assert!(text.contains("to a rebuilt zone; 2,000 copies (3.0 GiB) created since the gateway started.\n"), "{text}");
+    assert!(text.contains("to a rebuilt zone; 2,000 copies (3.00 GiB) created since the gateway started.\n"), "{text}");
     assert!(text.contains("1 corrupt copy found since the gateway started, 1 replaced.\n"), "{text}");
     assert!(text.contains("ATTENTION: 2 chunks have no intact copy"), "{text}");
 }
@@ -156,7 +157,7 @@ fn the_rate_and_the_time_left_are_shown_or_called_unknown() {
     store.repair.bytes_per_second = Some(5 << 20);
     store.repair.limit_bytes_per_second = Some(8 << 20);
     let text = store_status(&store);
-    assert!(text.contains("3.0 GiB left, about 10 minutes, at 5.0 MiB/s (this gateway's limit is 8.0 MiB/s).\n"), "{text}");
+    assert!(text.contains("3.00 GiB left, about 10 minutes, at 5.00 MiB/s (this gateway's limit is 8.00 MiB/s).\n"), "{text}");
 }
 
 #[test]
@@ -182,7 +183,7 @@ fn corrupt_copies_count_as_pending_repair() {
 fn numbers_and_sizes_are_formatted() {
     assert_eq!([0, 999, 1000, 1_234_567].map(number), ["0", "999", "1,000", "1,234,567"]);
     let sizes = [0, 1023, 1024, 1_048_575, 1 << 20, 5 << 40, u64::MAX];
-    assert_eq!(sizes.map(bytes), ["0 B", "1023 B", "1.0 KiB", "1023.9 KiB", "1.0 MiB", "5.0 TiB", "15.9 EiB"]);
+    assert_eq!(sizes.map(bytes), ["0 B", "1023 B", "1.00 KiB", "1024.00 KiB", "1.00 MiB", "5.00 TiB", "16.00 EiB"]);
 }
 
 pub fn bucket(name: &str, usage: Usage) -> Bucket {
@@ -270,8 +271,8 @@ fn a_list_of_buckets_shows_what_each_holds() {
     assert_eq!(
         buckets(&[bucket("photos", usage)]),
         "\
-BUCKET  OBJECTS  SIZE     NONCURRENT  VERSIONING  OWNER  CREATED (UTC)     PUBLIC
-photos  1,200    1.5 KiB  3, 10 B     on          root   2026-03-01 09:08  no
+BUCKET  OBJECTS  SIZE      NONCURRENT  VERSIONING  OWNER  CREATED (UTC)     PUBLIC
+photos  1,200    1.50 KiB  3, 10 B     on          root   2026-03-01 09:08  no
 "
     );
 }

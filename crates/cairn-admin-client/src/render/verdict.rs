@@ -4,7 +4,7 @@ use cairn_admin_api::{Amount, DataState, Figures, Verdict};
 
 use super::{bytes, count, span};
 
-/// Formats an amount: `6.0 MiB in 3 chunks`.
+/// Formats an amount: `6.00 MiB in 3 chunks`.
 pub fn amount(amount: Amount) -> String {
     format!("{} in {}", bytes(amount.bytes), count(amount.chunks, "chunk", "chunks"))
 }
@@ -87,15 +87,15 @@ mod tests {
             master_key: None,
         };
         let expected = [
-            "Cannot be read: 1.0 MiB in 1 chunk.",
-            "Unreadable if one more zone fails: 2.0 MiB in 2 chunks.",
-            "Lacks a copy or a shard: 5.0 MiB in 5 chunks.",
+            "Cannot be read: 1.00 MiB in 1 chunk.",
+            "Unreadable if one more zone fails: 2.00 MiB in 2 chunks.",
+            "Lacks a copy or a shard: 5.00 MiB in 5 chunks.",
             "These figures are 10 minutes old.",
         ];
         assert_eq!(sentences(&verdict), expected);
         assert!(sentences(&Verdict { figures: None, ..verdict })[0].starts_with("The figures are unknown"));
         let partial = sentences(&Verdict { figures: None, found: Some(figures), ..verdict });
-        assert_eq!(partial[1], "Unreadable if one more zone fails: at least 2.0 MiB in 2 chunks.");
+        assert_eq!(partial[1], "Unreadable if one more zone fails: at least 2.00 MiB in 2 chunks.");
         assert!(partial[3].starts_with("The figures are unknown"));
         let at_risk = Some(DataState::AtRisk);
         let metadata =

@@ -20,7 +20,6 @@ fn sizes_accept_decimal_binary_and_kubernetes_units() {
     for text in ["", ".", "GiB", "-1", "1.2.3", "1,5G", "1,000", "16Ei", "1e40", "1e-3", "1é", "1X", "1GiBs", "1 0"] {
         assert!(size(text).is_err(), "{text}");
     }
-    assert_eq!((size_or("8", 1 << 20), size_or("8KiB", 1 << 20)), (Ok(8 << 20), Ok(8 << 10)));
 }
 
 #[test]

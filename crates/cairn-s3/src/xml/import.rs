@@ -112,7 +112,7 @@ impl Imported {
             }
             let only_member = if members.len() == 1 { members.iter().next() } else { None };
             match only_member.map(|(name, value)| (name.as_str(), value)) {
-                // The output of `cairn admin --json bucket config get`.
+                // The output of `cairn admin --json bucket show --document`.
                 Some(("document", Value::String(text))) => return Self::from_xml(schema, text),
                 Some(("encryption", Value::Object(summary))) => value = expand_encryption(summary),
                 _ => {}

@@ -200,9 +200,6 @@ pub enum AdminCommand {
     /// Verify every copy of the stored data
     #[command(subcommand)]
     DataAudit(audit::AuditCommand),
-    /// Replaced by `cairn admin data-audit`. To see who deleted an object, use `cairn admin bucket history`
-    #[command(hide = true)]
-    Audit(audit::AuditOptions),
     /// Migrate a running store between embedded and clustered mode
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
@@ -381,8 +378,7 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
             None => usage::run(&client, output, tenant).await,
         },
         AdminCommand::Trash(command) => trash::run(&client, output, command).await,
-        AdminCommand::DataAudit(command) => audit::run(&client, output, command.into()).await,
-        AdminCommand::Audit(options) => audit::run(&client, output, options).await,
+        AdminCommand::DataAudit(command) => audit::run(&client, output, command).await,
         AdminCommand::Migrate(command) => migrate::run(&client, output, command).await,
         AdminCommand::Upgrade(command) => upgrade::run(&client, output, command).await,
         // This command was handled above, because it needs no client.

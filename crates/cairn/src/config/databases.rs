@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::ValueEnum as _;
 use toml::de::DeTable;
 
 use super::values::{ParseError, Value, entries, error_at, file, scalar, string, strings, tables, unknown_key};
+use crate::cli::PostgresqlFailover;
 
 /// One table. Each field is the option of the same name for the first database, and `None` inherits its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,6 +15,7 @@ pub struct DatabaseSettings {
     pub password_file: Option<PathBuf>,
     pub ca: Option<PathBuf>,
     pub schema: Option<String>,
+    pub failover: Option<PostgresqlFailover>,
     pub patroni_etcd: Option<Vec<String>>,
     pub patroni_etcd_ca: Option<PathBuf>,
     pub patroni_scope: Option<String>,
@@ -20,12 +23,14 @@ pub struct DatabaseSettings {
     pub new_buckets: bool,
 }
 
+const LIST: &str = "additional_databases";
 /// The keys of an additional database.
-pub const KEYS: [&str; 9] = [
+pub const KEYS: [&str; 10] = [
     "connection",
     "password_file",
     "ca",
     "schema",
+    "failover",
     "patroni_etcd",
     "patroni_etcd_ca",
     "patroni_scope",
@@ -33,15 +38,14 @@ pub const KEYS: [&str; 9] = [
     "new_buckets",
 ];
 
-/// Returns the databases in file order, which is the order of their numbers. `list` is the name that the file uses for the
-/// tables.
-pub fn settings(list: &str, value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<DatabaseSettings>, ParseError> {
-    let advice = format!("write one [[{list}]] table with a connection for each database");
+/// Returns the databases in file order, which is the order of their numbers.
+pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Vec<DatabaseSettings>, ParseError> {
+    let advice = format!("write one [[{LIST}]] table with a connection for each database");
 
     let mut databases: Vec<DatabaseSettings> = Vec::new();
-    for table in tables(list, "a database", &advice, value, offset)? {
+    for table in tables(LIST, "a database", &advice, value, offset)? {
         let (keys, offset) = table?;
-        let database = database(list, keys, offset, directory)?;
+        let database = database(keys, offset, directory)?;
         if databases.iter().any(|other| other.connection == database.connection && other.schema == database.schema) {
             return error_at(offset, "this database and schema are listed twice");
         }
@@ -50,7 +54,7 @@ pub fn settings(list: &str, value: &Value<'_>, offset: usize, directory: &Path) 
     Ok(databases)
 }
 
-fn database(list: &str, table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<DatabaseSettings, ParseError> {
+fn database(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<DatabaseSettings, ParseError> {
     let mut found = DatabaseSettings { new_buckets: true, ..DatabaseSettings::default() };
     for (key, value) in entries(table) {
         let name = &**key.get_ref();
@@ -60,6 +64,10 @@ fn database(list: &str, table: &DeTable<'_>, offset: usize, directory: &Path) ->
             "password_file" => found.password_file = Some(file(name, value, directory)?),
             "ca" => found.ca = Some(file(name, value, directory)?),
             "schema" => found.schema = Some(text()?),
+            "failover" => {
+                let parsed = PostgresqlFailover::from_str(&text()?, true);
+                found.failover = Some(parsed.or_else(|_| error_at(value.span().start, "failover must be gated or external"))?);
+            }
             "patroni_etcd" => found.patroni_etcd = Some(strings(name, value)?),
             "patroni_etcd_ca" => found.patroni_etcd_ca = Some(file(name, value, directory)?),
             "patroni_scope" => found.patroni_scope = Some(text()?),
@@ -68,13 +76,13 @@ fn database(list: &str, table: &DeTable<'_>, offset: usize, directory: &Path) ->
                 let parsed = cairn_config::value::boolean(&scalar(value.get_ref()).unwrap_or_default());
                 found.new_buckets = parsed.or_else(|error| error_at(value.span().start, format!("new_buckets: {error}")))?;
             }
-            _ => return unknown_key(list, key, &KEYS),
+            _ => return unknown_key(LIST, key, &KEYS),
         }
     }
     if found.connection.is_empty() {
         return error_at(
             offset,
-            format!("this database has no connection: write connection = \"host=… dbname=…\" below [[{list}]]"),
+            format!("this database has no connection: write connection = \"host=… dbname=…\" below [[{LIST}]]"),
         );
     }
     Ok(found)

@@ -7,7 +7,6 @@
 mod databases;
 mod issuers;
 pub(crate) mod read;
-mod renamed;
 mod setting;
 mod target;
 pub(crate) mod values;
@@ -26,7 +25,6 @@ use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, ValueEnum};
 
 pub use self::databases::DatabaseSettings;
 use self::read::FileSettings;
-use self::renamed::Renamed;
 use self::setting::Setting;
 pub use self::setting::Sources;
 use self::variables::Variables;
@@ -47,7 +45,7 @@ pub struct Invocation {
     pub cli: Result<Cli, clap::Error>,
     /// The log format, as far as it can be determined even if `cli` is an error.
     pub log_format: LogFormat,
-    /// Messages about unknown variables and ambiguous units.
+    /// Messages about ambiguous units and ignored settings.
     pub warnings: Vec<String>,
     /// The store and the tenant that the command selects.
     pub target: Target,
@@ -117,14 +115,12 @@ fn map_commands(command: clap::Command, change: &impl Fn(clap::Command) -> clap:
     change(command).mut_subcommands(|subcommand| map_commands(subcommand, change))
 }
 
-/// Completes the declared commands: adds a hidden flag for each option's old name, and gives all path options the same parser.
+/// Completes the declared commands: gives all path options the same parser.
 fn declared(root: clap::Command) -> clap::Command {
     map_commands(root, &|command| {
-        let renamed: Vec<_> = command.get_arguments().filter_map(|arg| Renamed::of(arg.get_id().as_str())).collect();
-        let hidden = |old: &Renamed| Arg::new(old.flag).long(old.flag).value_name("VALUE").hide(true).conflicts_with(old.id);
         let path = PathBufValueParser::new().try_map(|path| cairn_config::value::path(&path, Path::new("")));
         let checked = |arg: Arg| if is_path(&arg) { arg.value_parser(path.clone()) } else { arg };
-        command.mut_args(checked).args(renamed.into_iter().map(hidden))
+        command.mut_args(checked)
     })
 }
 
@@ -157,7 +153,7 @@ impl<'a> Resolver<'a> {
     /// Runs both passes. If `file` is `None`, reads the configuration file that the arguments or the variables name.
     fn parse(&mut self, file: Option<FileSettings>) -> Result<Cli, clap::Error> {
         let root = Cli::command();
-        self.warnings = self.variables.warnings(&root);
+        let unknown = self.variables.check(&root, self.arguments.get(1));
         let declared = declared(grammar::for_arguments(root, self.arguments));
         // clap must not read variables itself: it takes an empty one for a value, and its errors name the flag.
         let flags_only = map_commands(declared.clone(), &|command| command.mut_args(|arg| arg.env(None)));
@@ -165,6 +161,7 @@ impl<'a> Resolver<'a> {
         let Ok(first) = flags_only.clone().ignore_errors(true).try_get_matches_from(self.arguments) else {
             return self.help(declared);
         };
+        unknown.map_err(usage_error)?;
         let file = match file {
             Some(file) => file,
             None => self.file(&first).map_err(usage_error)?,
@@ -256,8 +253,8 @@ impl<'a> Resolver<'a> {
         settings_in(file, &text)
     }
 
-    /// Sets the defaults of `command`, and of the subcommands that were invoked. An option whose current flag is absent gets the
-    /// value of its old flag, its variable or its key in the file as its default.
+    /// Sets the defaults of `command`, and of the subcommands that were invoked. An option whose flag is absent gets the value of
+    /// its variable or of its key in the file as its default.
     fn resolve(
         &mut self,
         declared: &clap::Command,
@@ -274,7 +271,7 @@ impl<'a> Resolver<'a> {
                     self.warn_of_unit(arg, &flag, &value.to_string_lossy());
                 }
                 self.sources.record(id, flag, values.iter().any(|value| !value.is_empty()));
-            } else if let Some(Setting { name, value }) = self.setting(arg, matches)?.or_else(|| file.get(id).cloned()) {
+            } else if let Some(Setting { name, value }) = self.variable(arg)?.or_else(|| file.get(id).cloned()) {
                 self.warn_of_unit(arg, &name, &std::ffi::OsStr::new(&value).to_string_lossy());
                 self.sources.record(id, name, !value.is_empty());
                 command = command.mut_arg(id, |arg| arg.default_value(value).hide_default_value(true).required(false));
@@ -302,25 +299,10 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Returns the first of the option's old flag, its variable and its old variable that is set.
-    fn setting(&self, arg: &Arg, matches: &ArgMatches) -> Result<Option<Setting>, String> {
-        let old = Renamed::of(arg.get_id().as_str());
-        if let Some(old) = old
-            && let Some(value) = matches.get_raw(old.flag).and_then(|mut values| values.next())
-        {
-            return Setting::new(arg, format!("--{}", old.flag), value, old.unit).map(Some);
-        }
-        if let Some(name) = arg.get_env().and_then(OsStr::to_str)
-            && let Some(value) = self.variables.get(name)
-        {
-            return Setting::new(arg, name.to_owned(), value, "").map(Some);
-        }
-        if let Some(old) = old
-            && let Some(value) = self.variables.get(&old.variable())
-        {
-            return Setting::new(arg, old.variable(), value, old.unit).map(Some);
-        }
-        Ok(None)
+    /// Returns the value of the option's variable, if that is set.
+    fn variable(&self, arg: &Arg) -> Result<Option<Setting>, String> {
+        let name = arg.get_env().and_then(OsStr::to_str).unwrap_or_default();
+        self.variables.get(name).map(|value| Setting::new(arg, name.to_owned(), value)).transpose()
     }
 
     /// Finds the log format without clap, so that a usage error can be reported in that format too.

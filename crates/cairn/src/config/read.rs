@@ -13,7 +13,6 @@ use clap::{Arg, Args};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::renamed::RENAMED;
 use super::setting::Setting;
 use super::values::{ParseError, Value, document, entries, error_at, path, scalar};
 use super::{DatabaseSettings, ZoneSettings, databases, issuers, zones};
@@ -60,13 +59,7 @@ pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, ParseError
         match (&**name.get_ref(), value.get_ref()) {
             ("zones", _) => reader.settings.zones = zones::settings(value, offset, directory)?,
             ("oidc_issuers", _) => reader.settings.issuers = issuers::settings(value, offset, directory)?,
-            // `further_databases` is the old, released name. A file with both lists would leave the databases' order unclear.
-            ("additional_databases" | "further_databases", _) if !reader.settings.databases.is_empty() => {
-                return error_at(offset, "use either [[additional_databases]] or its old name [[further_databases]], not both");
-            }
-            (name @ ("additional_databases" | "further_databases"), _) => {
-                reader.settings.databases = databases::settings(name, value, offset, directory)?;
-            }
+            ("additional_databases", _) => reader.settings.databases = databases::settings(value, offset, directory)?,
             (table, DeValue::Table(keys)) if tables.contains(&table) => {
                 for (name, value) in entries(keys) {
                     reader.read_key(table, name, value)?;
@@ -110,18 +103,13 @@ impl Reader<'_> {
         let offset = name.span().start;
         let name = &**name.get_ref();
         let key = if table.is_empty() { name.to_owned() } else { format!("{table}.{name}") };
-        let old = RENAMED.iter().find(|old| !old.key.is_empty() && old.key == key);
-        let (id, unit) = old.map_or((key.as_str(), ""), |old| (old.id, old.unit));
-        let Some(arg) = self.options.iter().find(|arg| arg.get_id() == id) else {
+        let Some(arg) = self.options.iter().find(|arg| arg.get_id() == key.as_str()) else {
             return error_at(offset, self.unknown_key(table, name));
         };
-        let setting =
-            self.flag_value(arg, &key, value.get_ref()).and_then(|text| Setting::new(arg, key.clone(), text.as_ref(), unit));
+        let setting = self.flag_value(arg, &key, value.get_ref()).and_then(|text| Setting::new(arg, key.clone(), text.as_ref()));
         let setting = setting.or_else(|message| error_at(value.span().start, message))?;
-        match self.settings.options.insert(id.to_owned(), setting) {
-            Some(other) => error_at(offset, format!("{key} and {} are the same option; keep one of them", other.name)),
-            None => Ok(()),
-        }
+        self.settings.options.insert(key, setting);
+        Ok(())
     }
 
     /// Converts a TOML value to the text that the option's flag would take.
@@ -149,9 +137,7 @@ impl Reader<'_> {
 
     fn unknown_key(&self, table: &str, name: &str) -> String {
         let location = |table: &str| if table.is_empty() { "at the top level".to_owned() } else { format!("in [{table}]") };
-        let current = self.options.iter().map(|arg| KnownKey::new(arg.get_id().as_str(), arg.get_long().unwrap_or_default()));
-        let old = RENAMED.iter().filter(|old| !old.key.is_empty()).map(|old| KnownKey::new(old.key, old.flag));
-        let mut keys = current.chain(old);
+        let mut keys = self.options.iter().map(|arg| KnownKey::new(arg.get_id().as_str(), arg.get_long().unwrap_or_default()));
         let names_in_table = keys.clone().filter(|key| key.table == table).map(|key| key.name);
         let mut suggestion = nearest(name, names_in_table).map(str::to_owned);
         // The key may belong in another table, or have the name of its flag.

@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use clap::{Arg, CommandFactory};
 
 use super::read::keyed_options;
-use super::renamed::RENAMED;
 use super::{databases, variables, zones};
 use crate::cli::Cli;
 
@@ -45,19 +44,6 @@ fn tables() -> String {
     let shared: Vec<_> = shared.iter().map(|arg| format!("`--{}`", arg.get_long().unwrap())).collect();
     write!(text, "\n## Options of `cairn cosi`\n\nAs for the operator: {}.\n\n{header}", shared.join(", ")).unwrap();
     text.extend(own.iter().map(|arg| row(arg, None)));
-    text += "\n## Old names\n\n";
-    text += "These names keep working. Their values can have a unit. A bare number has the unit in the last column.\n\n";
-    text += "| Old flag, variable, key | Current flag | Bare number |\n|---|---|---|\n";
-    for old in RENAMED {
-        let current = serve.iter().chain(&operator).find(|arg| arg.get_id() == old.id).unwrap().get_long().unwrap();
-        let key = if old.key.is_empty() { String::new() } else { format!("<br>`{}`", old.key) };
-        writeln!(text, "| `--{}`<br>`{}`{key} | `--{current}` | {} |", old.flag, old.variable(), old.unit).unwrap();
-    }
-    for arg in &serve {
-        for alias in arg.get_all_aliases().unwrap_or_default() {
-            writeln!(text, "| `--{alias}` | `--{}` |  |", arg.get_long().unwrap()).unwrap();
-        }
-    }
     text
 }
 

@@ -1,4 +1,4 @@
-//! A value from a variable, the configuration file or an old flag, and the record of where each option was set.
+//! A value from a variable or the configuration file, and the record of where each option was set.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -12,20 +12,20 @@ use clap::{Arg, Command};
 pub struct Setting {
     /// The flag, variable or key as the user wrote it.
     pub name: String,
-    /// The value as the option's current flag would take it.
+    /// The value as the option's flag would take it.
     pub value: OsString,
 }
 
 impl Setting {
-    /// Validates `value` with the parser of `arg`. A bare number gets `unit` appended.
-    pub fn new(arg: &Arg, name: String, value: &OsStr, unit: &str) -> Result<Self, String> {
+    /// Validates `value` with the parser of `arg`.
+    pub fn new(arg: &Arg, name: String, value: &OsStr) -> Result<Self, String> {
         let typed = value.to_string_lossy();
-        let is_bare = !unit.is_empty() && typed.trim().parse::<f64>().is_ok();
-        let value = if is_bare { format!("{}{unit}", typed.trim()).into() } else { value.to_owned() };
         // Run the option's parser through a command that has this value as its only argument.
         let alone = Arg::new("value").value_parser(arg.get_value_parser().clone()).value_delimiter(arg.get_value_delimiter());
         let alone = Command::new("").no_binary_name(true).arg(alone.ignore_case(arg.is_ignore_case_set()));
-        let Err(error) = alone.try_get_matches_from([OsStr::new("--"), &value]) else { return Ok(Self { name, value }) };
+        let Err(error) = alone.try_get_matches_from([OsStr::new("--"), value]) else {
+            return Ok(Self { name, value: value.to_owned() });
+        };
         let reason = match (error.source(), error.get(ContextKind::ValidValue)) {
             (Some(source), _) => source.to_string(),
             (None, Some(ContextValue::Strings(values))) if !values.is_empty() => format!("expected one of {}", values.join(", ")),

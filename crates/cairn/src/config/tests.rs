@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use super::reference::PAGE;
-use super::renamed::RENAMED;
 use super::*;
 
 const OPERATOR: &str = "operator --admin-endpoint https://a.invalid --s3-endpoint https://s.invalid";
@@ -62,7 +61,7 @@ fn the_default_limits_are_those_of_the_s3_layer() {
 }
 
 #[test]
-fn short_help_fits_two_screens_and_long_help_has_every_current_name() {
+fn short_help_fits_two_screens_and_long_help_has_every_name() {
     let short = command("serve -h", &[], "").unwrap_err();
     assert!(short.lines().count() <= 48 && short.lines().all(|line| line.len() <= 100), "{short}");
     let long = command("serve --help", &[("CAIRN_LISTEN", "invalid")], "").unwrap_err();
@@ -70,7 +69,6 @@ fn short_help_fits_two_screens_and_long_help_has_every_current_name() {
     for name in [crate::root_key::ID_VARIABLE, crate::root_key::SECRET_VARIABLE] {
         assert!(short.contains(name) && long.contains(name), "{name}");
     }
-    assert!(RENAMED.iter().all(|old| !long.contains(&format!("--{}", old.flag))), "{long}");
 }
 
 #[test]
@@ -119,31 +117,11 @@ fn every_source_accepts_units_and_common_spellings() {
 }
 
 #[test]
-fn old_names_keep_the_unit_of_their_bare_numbers() {
-    let keyed = read::keyed_options();
-    for (old, arg) in RENAMED.iter().filter_map(|old| Some((old, keyed.iter().find(|arg| arg.get_id() == old.id)?))) {
-        let bare = if old.unit.is_empty() { "127.0.0.1:33" } else { "33" };
-        let flag = arg.get_long().unwrap();
-        let expected = values(serve(&format!("--{flag} {bare}{}", old.unit), &[], "").unwrap());
-        let file = if old.key.is_empty() { format!("{} = {bare:?}", old.id) } else { format!("{} = {bare}", old.key) };
-        for options in [
-            serve(&format!("--{} {bare}", old.flag), &[(arg.get_env().unwrap().to_str().unwrap(), "overridden")], ""),
-            serve(&format!("--{}={bare}{}", old.flag, old.unit), &[], ""),
-            serve("", &[(&old.variable(), bare)], ""),
-            serve("", &[], file),
-        ] {
-            assert_eq!(values(options.unwrap()), expected, "{}", old.flag);
-        }
-        assert_error(serve(&format!("--{} {bare} --{flag} {bare}{}", old.flag, old.unit), &[], ""), &[old.flag, flag]);
-        let unit_in_name =
-            [("-ms", "ms"), ("-s", "s"), ("-days", "d"), ("-mib", "MiB"), ("-mib-per-second", "MiB"), ("-listen", "")];
-        assert!(unit_in_name.iter().any(|(suffix, unit)| old.flag.ends_with(suffix) && old.unit == *unit), "{}", old.flag);
-    }
-    let operator = command(&format!("{OPERATOR} --credentials-overlap-s 90"), &[], "").unwrap();
-    assert!(matches!(operator, Command::Operator(options) if options.credentials_overlap.as_secs() == 90));
-    assert!(serve("--serve-moved", &[], "").unwrap().serve_migrated);
+fn a_unit_belongs_to_the_value_and_not_to_the_name() {
     assert_error(serve("--idle-timeout 30", &[], ""), &["--idle-timeout", "with a unit"]);
-    assert_rejects("[scrub]\nrest_s = 1\ninterval = \"1s\"\n", &["line 3: scrub.interval and scrub.rest_s are the same option"]);
+    assert_error(serve("--trash-days 30", &[], ""), &["unexpected argument '--trash-days'"]);
+    assert_error(serve("", &[("CAIRN_TRASH_DAYS", "30")], ""), &["unknown variable CAIRN_TRASH_DAYS"]);
+    assert_rejects("[trash]\ndays = 30\n", &["line 2: unknown key days in [trash]"]);
 }
 
 #[test]
@@ -152,7 +130,7 @@ fn an_empty_variable_is_unset_for_every_subcommand() {
         let own = command.get_arguments().filter_map(|arg| Some(arg.get_env()?.display().to_string()));
         own.chain(command.get_subcommands().flat_map(collect)).collect()
     }
-    let names: Vec<_> = collect(&Cli::command()).into_iter().chain(RENAMED.iter().map(Renamed::variable)).collect();
+    let names = [collect(&Cli::command()), vec!["CAIRN_UNKNOWN".to_owned()]].concat();
     for blank in ["", " \r"] {
         let variables: Vec<_> = names.iter().map(|name| (name.as_str(), blank)).collect();
         for line in ["serve", "doctor", "admin zone status", "crd", OPERATOR] {
@@ -175,8 +153,8 @@ fn required_and_nested_options_come_from_variables_too() {
 #[test]
 fn errors_name_the_flag_variable_or_key_that_was_set() {
     assert_error(serve("", &[("CAIRN_MAX_REQUESTS", "0")], ""), &["'0' for CAIRN_MAX_REQUESTS", "from 1 to 1000000"]);
-    assert_error(serve("", &[("CAIRN_TRASH_DAYS", "9999")], ""), &["'9999' for CAIRN_TRASH_DAYS", "to 3650d"]);
-    assert_error(serve("--trash-days soon", &[], ""), &["'soon' for --trash-days"]);
+    assert_error(serve("", &[("CAIRN_TRASH_RETENTION", "9999d")], ""), &["'9999d' for CAIRN_TRASH_RETENTION", "to 3650d"]);
+    assert_error(serve("--trash-retention soon", &[], ""), &["'soon' for --trash-retention"]);
     assert_error(command("crd", &[("CAIRN_API_GROUP", "!")], ""), &["CAIRN_API_GROUP"]);
     let file = "[admin_api]\nlisten = \"127.0.0.1:0\"\ntoken_file = \"t\"\n[s3]\ntls_key = \"k\"\n";
     assert!(serve("--tls-cert c", &[], file).is_ok());
@@ -187,18 +165,30 @@ fn errors_name_the_flag_variable_or_key_that_was_set() {
 }
 
 #[test]
-fn unknown_variables_get_a_warning_unless_kubernetes_or_a_test_suite_sets_them() {
-    let warnings = |names: &[&str]| invoke("crd", &names.iter().map(|name| (*name, "value")).collect::<Vec<_>>(), "").warnings;
-    let injected = ["CAIRN_S3_SERVICE_HOST", "CAIRN_S3_SERVICE_PORT_HTTPS", "CAIRN_S3_PORT", "CAIRN_S3_PORT_443_TCP_ADDR"];
-    assert_eq!(warnings(&injected), [""; 0]);
-    assert_eq!(
-        warnings(&["CAIRN_SERVICE_HOST", "CAIRN_PORT", "CAIRN_LONG", "CAIRN_TEST_CA", "CAIRN_TRASH_DAYS", "CAIRN_LOG"]),
-        [""; 0]
-    );
-    assert_eq!(
-        warnings(&["CAIRN_LISEN", "CAIRN_PORT", "CAIRNS"]),
-        ["ignoring the unknown variable CAIRN_LISEN. Did you mean CAIRN_LISTEN?", "ignoring the unknown variable CAIRN_PORT."]
-    );
+fn an_unknown_variable_is_an_error_unless_kubernetes_docker_or_a_test_sets_it() {
+    let foreign = [
+        ("CAIRN_SERVICE_HOST", "10.0.0.1"),
+        ("CAIRN_PORT", "tcp://10.0.0.1:9000"),
+        ("CAIRN_S3_SERVICE_PORT", "443"),
+        ("CAIRN_S3_SERVICE_PORT_HTTPS", "443"),
+        ("CAIRN_S3_PORT_443_TCP_ADDR", "10.0.0.1"),
+        ("CAIRN_NAME", "/app/cairn"),
+        ("CAIRN_ENV_CAIRN_BUCKETS", "photos"),
+        ("CAIRN_LONG", "1"),
+        ("CAIRN_TEST_CA", "ca.pem"),
+        ("CAIRNS", "1"),
+    ];
+    for variable in foreign {
+        assert!(command("crd", &[variable], "").is_ok(), "{variable:?}");
+    }
+    let unknown = [("CAIRN_LISEN", "s3cr3t"), ("CAIRN_PORT", "9001"), ("CAIRN_NAME", "geneva")];
+    for line in ["serve", "doctor", "admin zone status", OPERATOR] {
+        let error = command(line, &unknown, "").unwrap_err();
+        assert!(error.starts_with("unknown variable CAIRN_LISEN. Did you mean CAIRN_LISTEN?"), "{error}");
+        assert!(error.contains("CAIRN_PORT.") && error.contains("CAIRN_NAME.") && !error.contains("s3cr3t"), "{error}");
+    }
+    assert_error(command("serve --help", &unknown, ""), &["Usage:"]);
+    assert_error(command("promotion-gate approve", &unknown, ""), &["required arguments"]);
 }
 
 #[test]
@@ -292,12 +282,46 @@ fn the_index_sync_is_skipped_only_in_a_zone_that_asks_for_it() {
     std::fs::write(&key, "0f".repeat(32)).unwrap();
     let zone = |name: &str, more: &str| format!("[[zones]]\nname = \"{name}\"\nmasters = [\"{name}.invalid:9333\"]\n{more}\n");
     let zones = [zone("a", ""), zone("b", "skip_index_sync = true"), zone("c", "skip_index_sync = \"no\"")].concat();
-    let file = format!("[postgresql]\nconnection = \"host=a\"\n{zones}");
+    let file = format!("[postgresql]\nconnection = \"host=a\"\nfailover = \"external\"\n{zones}");
     let options = serve("", &[("CAIRN_MASTER_KEY_FILE", key.path().to_str().unwrap())], file).unwrap();
     let settings = crate::clustered_options::settings(&options, cairn_catalog::Limits::default()).unwrap().unwrap();
     assert_eq!(settings.zones.iter().map(|zone| zone.cluster.skip_index_sync).collect::<Vec<_>>(), [false, true, false]);
     assert_rejects(&zone("a", "skip_index_sync = \"4.54\""), &["line 4: skip_index_sync must be true or false"]);
     assert_rejects("[[zones]]\nname = \"a\"\nskip_index_sync = true\n", &["skip_index_sync applies only to SeaweedFS zones"]);
+}
+
+/// P14.
+#[test]
+fn every_database_needs_a_witness_or_external_failover() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "0f".repeat(32)).unwrap();
+    let zones =
+        ["a", "b", "c"].map(|name| format!("[[zones]]\nname = \"{name}\"\nmasters = [\"{name}.invalid:9333\"]\n")).concat();
+    let etcd = "[patroni]\netcd = [\"http://etcd.invalid:2379\"]";
+    for (first, additional, expected) in [
+        ("", "", Err("catalog database 0: ")),
+        ("watchdog = true", "", Err("catalog database 0: ")),
+        (etcd, "patroni_etcd = []", Err("catalog database 1: ")),
+        ("failover = \"external\"", "failover = \"gated\"", Err("catalog database 1: ")),
+        (etcd, "", Ok([true, true])),
+        (etcd, "patroni_etcd = []\nfailover = \"external\"", Ok([true, false])),
+        ("failover = \"external\"", "", Ok([false, false])),
+        ("replication = \"waived\"", "", Ok([false, false])),
+    ] {
+        let additional = format!("[[additional_databases]]\nconnection = \"host=b\"\n{additional}");
+        let file = format!("[postgresql]\nconnection = \"host=a\"\n{first}\n{additional}\n{zones}");
+        let options = serve("", &[("CAIRN_MASTER_KEY_FILE", key.path().to_str().unwrap())], &file).unwrap();
+        match (crate::clustered_options::settings(&options, cairn_catalog::Limits::default()), expected) {
+            (Ok(Some(settings)), Ok(gates)) => {
+                assert_eq!([&settings.database, &settings.additional[0]].map(|database| database.postgres.needs_gate()), gates);
+            }
+            (Err(error), Err(start)) => {
+                assert!(error.0.starts_with(start) && error.0.contains("failover to external"), "{error}")
+            }
+            _ => panic!("expected {expected:?} for {file}"),
+        }
+    }
+    assert_rejects("[[additional_databases]]\nfailover = \"none\"\n", &["line 2: failover must be gated or external"]);
 }
 
 #[test]
@@ -332,12 +356,10 @@ fn the_primary_wait_sets_the_deadlines_of_every_database_and_of_the_store() {
     std::fs::write(&key, "0f".repeat(32)).unwrap();
     let zones =
         ["a", "b", "c"].map(|name| format!("[[zones]]\nname = \"{name}\"\nmasters = [\"{name}.invalid:9333\"]\n")).concat();
-    for (list, wait, seconds, closed_after) in [
-        ("further_databases", "", 45, 60),
-        ("additional_databases", "primary_wait = \"2m\"", 120, 135),
-        ("additional_databases", "primary_wait = \"10s\"", 10, 60),
-    ] {
-        let file = format!("[postgresql]\nconnection = \"host=a\"\n{wait}\n[[{list}]]\nconnection = \"host=b\"\n{zones}");
+    for (wait, seconds, closed_after) in [("", 45, 60), ("primary_wait = \"2m\"", 120, 135), ("primary_wait = \"10s\"", 10, 60)] {
+        let file = format!(
+            "[postgresql]\nconnection = \"host=a\"\nfailover = \"external\"\n{wait}\n[[additional_databases]]\nconnection = \"host=b\"\n{zones}"
+        );
         let options = serve("", &[("CAIRN_MASTER_KEY_FILE", key.path().to_str().unwrap())], file).unwrap();
         let settings = crate::clustered_options::settings(&options, cairn_catalog::Limits::default()).unwrap().unwrap();
         let store = crate::foundation::clustered_store_config(options.postgresql.primary_wait);

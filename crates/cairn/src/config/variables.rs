@@ -5,8 +5,6 @@ use std::ffi::OsString;
 
 use cairn_config::suggest::{did_you_mean, nearest};
 
-use super::renamed::{RENAMED, Renamed};
-
 const PREFIX: &str = "CAIRN_";
 
 /// Variables that have no flag: the log filter, and secrets, which a command line would expose.
@@ -20,24 +18,8 @@ pub const WITHOUT_FLAG: [&str; 7] = [
     "CAIRN_ADMIN_TOKEN",
 ];
 
-/// Variables of the test suites, which the binary inherits from them. An entry also covers longer names: `TEST` covers both
-/// `CAIRN_TEST` and `CAIRN_TEST_*`.
-const OF_TEST_SUITES: [&str; 14] = [
-    "TEST",
-    "TRIALS",
-    "LAB",
-    "BENCH",
-    "FUZZ",
-    "SIMULATION",
-    "LONG",
-    "SEED",
-    "SEEDS",
-    "BLESS",
-    "WEED",
-    "ETCD_PROGRAM",
-    "PATRONI_PROGRAM",
-    "POSTGRES_PROGRAMS",
-];
+/// The variables with which a developer controls the tests, besides `CAIRN_TEST_*`. The binary inherits them.
+const OF_TESTS: [&str; 3] = ["CAIRN_LONG", "CAIRN_SEED", "CAIRN_SEEDS"];
 
 /// The `CAIRN_*` variables that are set and not blank.
 #[derive(Default)]
@@ -54,35 +36,43 @@ impl Variables {
         self.0.get(name)
     }
 
-    /// Returns a warning for each variable that no subcommand of `command` reads. Values may be secrets and are left out.
-    pub fn warnings(&self, command: &clap::Command) -> Vec<String> {
-        let mut current = WITHOUT_FLAG.map(str::to_owned).to_vec();
-        collect_declared(command, &mut current);
-        let known: Vec<_> = current.iter().cloned().chain(RENAMED.iter().map(Renamed::variable)).collect();
-        let unknown =
-            self.0.keys().filter(|name| !known.contains(name) && !self.is_service_link(name) && !is_of_test_suite(name));
-        let warning = |name: &String| {
-            let suggestion = nearest(&name[PREFIX.len()..], known.iter().filter_map(|known| known.strip_prefix(PREFIX)));
-            let suggestion = did_you_mean(suggestion.map(|suggestion| format!("{PREFIX}{suggestion}")));
-            format!("ignoring the unknown variable {name}.{suggestion}")
-        };
-        unknown.map(warning).collect()
-    }
-
-    /// For each Service `NAME`, Kubernetes injects `NAME_SERVICE_HOST`, `NAME_SERVICE_PORT*` and `NAME_PORT*` into every pod.
-    fn is_service_link(&self, name: &str) -> bool {
-        let services = self.0.keys().filter_map(|host| host.strip_suffix("_SERVICE_HOST"));
-        let mut suffixes = services.filter_map(|service| name.strip_prefix(service));
-        suffixes.any(|suffix| ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"].iter().any(|link| suffix.starts_with(link)))
+    /// Fails if no subcommand of `root` reads a variable, because its setting would silently have no effect. Values may be
+    /// secrets and are left out.
+    ///
+    /// An `invoked` subcommand without variables never fails. Patroni's environment must not stop `promotion-gate` in a failover.
+    pub fn check(&self, root: &clap::Command, invoked: Option<&OsString>) -> Result<(), String> {
+        if invoked.and_then(|name| root.find_subcommand(name)).is_none_or(|command| declared(command).is_empty()) {
+            return Ok(());
+        }
+        let known = [declared(root), WITHOUT_FLAG.into()].concat();
+        let mut message = String::new();
+        for (name, value) in &self.0 {
+            let is_of_tests = name.starts_with("CAIRN_TEST_") || OF_TESTS.contains(&name.as_str());
+            if !known.contains(&name.as_str()) && !is_of_tests && !is_link(name, &value.to_string_lossy()) {
+                let suggestion = nearest(&name[PREFIX.len()..], known.iter().filter_map(|known| known.strip_prefix(PREFIX)));
+                let suggestion = did_you_mean(suggestion.map(|suggestion| format!("{PREFIX}{suggestion}")));
+                message.extend(["unknown variable ", name, ".", &suggestion, "\n"]);
+            }
+        }
+        if message.is_empty() {
+            return Ok(());
+        }
+        Err(message + "Unset it, or use a name from `cairn serve --help` or docs/reference/configuration.md.")
     }
 }
 
-fn collect_declared(command: &clap::Command, names: &mut Vec<String>) {
-    names.extend(command.get_arguments().filter_map(|arg| Some(arg.get_env()?.to_str()?.to_owned())));
-    command.get_subcommands().for_each(|subcommand| collect_declared(subcommand, names));
+/// Whether Kubernetes sets the variable for a Service, or Docker for a linked container, whose name starts with `cairn`. The
+/// values tell `CAIRN_PORT=tcp://10.0.0.1:9000` and `CAIRN_NAME=/app/cairn` from attempts to configure Cairn.
+fn is_link(name: &str, value: &str) -> bool {
+    let has_port_number = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+    has_port_number
+        || ["_SERVICE_HOST", "_SERVICE_PORT", "_ENV_"].iter().any(|part| name.contains(part))
+        || (name.ends_with("_PORT") && value.contains("://"))
+        || (name.ends_with("_NAME") && value.starts_with('/'))
 }
 
-fn is_of_test_suite(name: &str) -> bool {
-    let mut rests = OF_TEST_SUITES.iter().filter_map(|start| name[PREFIX.len()..].strip_prefix(start));
-    rests.any(|rest| rest.is_empty() || rest.starts_with('_'))
+/// The variables of a command and of all commands below it.
+fn declared(command: &clap::Command) -> Vec<&str> {
+    let own = command.get_arguments().filter_map(|arg| arg.get_env()?.to_str());
+    own.chain(command.get_subcommands().flat_map(declared)).collect()
 }

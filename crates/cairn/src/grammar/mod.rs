@@ -16,7 +16,7 @@ use clap::{Arg, ArgMatches, Command};
 const SYNONYMS: [(&str, &[&str]); 7] = [
     ("create", &["add", "new"]),
     ("list", &["ls"]),
-    ("show", &["info", "describe", "get"]),
+    ("show", &["info", "describe"]),
     ("set", &["update", "edit"]),
     ("delete", &["remove", "rm"]),
     ("status", &["info", "show"]),

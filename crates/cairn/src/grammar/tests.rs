@@ -187,7 +187,7 @@ fn every_command_has_a_heading_and_an_example_that_parses() {
 
 #[test]
 fn help_is_about_its_command() {
-    for line in ["cairn admin key delete --help", "cairn admin key revoke -h", "cairn help admin key delete"] {
+    for line in ["cairn admin key delete --help", "cairn admin key rm -h", "cairn help admin key delete"] {
         let help = message(line);
         assert!(help.lines().count() <= 20 && help.contains("Examples:") && !help.contains("--client-cert"), "{help}");
     }
@@ -225,12 +225,14 @@ fn other_words_lead_to_the_right_command() {
         ("cairn admin bukcet list", "`cairn admin bucket`"),
         ("cairn admin upgrade finalze", "status, finalize-format"),
         ("cairn admin trash purge a --yes", "--apply"),
+        ("cairn admin policy get a", "--document"),
+        ("cairn admin upgrade finalize", "finalize-format"),
         ("cairn admin bucket set a", "--size 10GiB"),
     ] {
         let error = message(line);
         assert!(error.lines().any(|text| text.contains("tip:") && text.contains(tip)), "{line}: {error}");
     }
-    for line in ["user add a", "user rm a", "key info a", "bucket ls", "info", "bucket rewind a --to 1h --confirm"] {
+    for line in ["user add a", "user rm a", "key info a", "bucket ls", "info"] {
         assert!(crate::config::parse(&words(&format!("cairn admin {line}"))).is_ok(), "{line}");
     }
 }

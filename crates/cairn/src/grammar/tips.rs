@@ -12,7 +12,7 @@ const PHRASES: &str = include_str!("phrases.txt");
 
 /// Each pair is one of Cairn's options, and the options that other tools have for the same purpose.
 const OPTIONS: [(&str, &str); 13] = [
-    ("apply", "--yes -y --force -f --execute --commit"),
+    ("apply", "--yes -y --confirm --force -f --execute --commit"),
     ("dry-run", "-n --preview --plan --fake"),
     ("ignore-existing", "-p --if-not-exists --if-missing --if-absent --exist-ok --exists-ok --skip-existing --idempotent"),
     ("size", "--max-size --quota --hard"),
@@ -50,7 +50,7 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
             let rest: Vec<&str> = words.iter().filter_map(|word| word.to_str()).skip_while(|word| *word != unknown).collect();
             let unknown_at = words.iter().position(|word| *word == *unknown).unwrap_or(words.len());
             let (command, path) = invoked(root, &words[..unknown_at]);
-            // clap also suggests hidden commands, some of which act without a preview.
+            // clap also suggests hidden commands.
             error.remove(ContextKind::SuggestedSubcommand);
             vec![for_command(command, &path, &rest.join(" ").to_lowercase())]
         }

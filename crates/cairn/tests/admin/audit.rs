@@ -1,4 +1,4 @@
-//! `cairn admin audit` with the real binary, on intact and corrupt data.
+//! `cairn admin data-audit` with the real binary, on intact and corrupt data.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -53,7 +53,7 @@ async fn filled() -> Service {
 
 /// Runs an audit, asserts its exit code, and returns its JSON report.
 fn audit(service: &Service, code: i32) -> Value {
-    let outcome = service.run("audit --json --settle-seconds 1");
+    let outcome = service.run("data-audit start --json --settle 1s");
     assert_eq!(outcome.code, code, "{outcome:?}");
     serde_json::from_str(&outcome.output).unwrap()
 }
@@ -61,7 +61,7 @@ fn audit(service: &Service, code: i32) -> Value {
 #[tokio::test]
 async fn an_intact_store_passes() {
     let service = filled().await;
-    service.assert_fails("audit --show", 1, &["no audit has run yet"]);
+    service.assert_fails("data-audit status", 1, &["no audit has run yet"]);
     let found = audit(&service, 0);
     assert_eq!(
         (&found["whole"], &found["state"], &found["chunks"]),
@@ -78,7 +78,7 @@ async fn an_intact_store_passes() {
         );
         assert_eq!([&zone["absent"], &zone["damaged"], &zone["unread"], &zone["waiting"], &zone["leftOver"]], [&json!(0); 5]);
     }
-    let shown = service.text("audit --show");
+    let shown = service.text("data-audit status");
     assert!(shown.starts_with("Healthy: all objects are complete, and every chunk is intact"), "{shown}");
     assert!(shown.contains("geneva   3, "), "{shown}");
     assert_eq!(found["findings"], json!([]));
@@ -89,20 +89,20 @@ async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
     let service = filled().await;
     corrupt(&service.data.join("gland"), 1);
     // This audit would run for half a minute if it were not stopped.
-    let started = service.json("audit --no-wait --mebibytes-per-second 1 --settle-seconds 30");
+    let started = service.json("data-audit start --no-wait --bandwidth 1MiB --settle 30s");
     assert_ne!(started["state"], "done", "{started:#}");
-    let again = service.run("audit --no-wait");
+    let again = service.run("data-audit start --no-wait");
     assert!(again.code == 0 && again.error.contains("An audit is already running"), "{again:?}");
-    assert_eq!(service.json("audit --stop")["state"], "stopped");
+    assert_eq!(service.json("data-audit stop")["state"], "stopped");
     service.wait_for_log("start an audit");
 
     // If the first audit found the corruption, repair has already replaced the copy.
-    let outcome = service.run("audit --settle-seconds 20");
+    let outcome = service.run("data-audit start --settle 20s");
     assert_eq!(outcome.code, 0, "{outcome:?}");
     corrupt(&service.data.join("gland"), 2);
-    let outcome = service.run("audit --settle-seconds 20");
+    let outcome = service.run("data-audit start --settle 20s");
     assert_eq!(outcome.code, 0, "{outcome:?}");
-    let found = service.json("audit --show");
+    let found = service.json("data-audit status");
     assert_eq!((&found["zones"][1]["replaced"], &found["zones"][1]["good"]), (&json!(1), &json!(OBJECTS)), "{found:#}");
     assert!(outcome.output.contains("0 (1 replaced)"), "{}", outcome.output);
     assert_eq!(audit(&service, 0)["zones"][1]["replaced"], 0, "the replacement is durable");
@@ -126,7 +126,7 @@ async fn a_lost_chunk_is_reported_and_fails_the_command() {
     for zone in found["zones"].as_array().unwrap() {
         assert_eq!((&zone["good"], &zone["damaged"]), (&json!(OBJECTS - 1), &json!(1)), "{found:#}");
     }
-    let outcome = service.run("audit --settle-seconds 1");
+    let outcome = service.run("data-audit start --settle 1s");
     assert!(outcome.output.starts_with("PROBLEMS FOUND."), "{outcome:?}");
     assert_contains(&outcome.output, &["ATTENTION: 1 chunk has no intact copy"]);
     assert!(outcome.output.contains("NO GOOD COPY") && outcome.error.contains("The audit found problems"), "{outcome:?}");
@@ -168,7 +168,7 @@ async fn a_chunk_that_only_retired_contents_hold_is_under_replicated() {
 async fn wait_for_report(service: &Service, condition: impl Fn(&Value) -> bool) -> Value {
     let wait = Wait::up_to(Duration::from_secs(300)).with_backoff();
     wait.until("the audit's report", async || {
-        let report: Value = serde_json::from_str(&service.run("audit --show --json").output).unwrap();
+        let report: Value = serde_json::from_str(&service.run("data-audit status --json").output).unwrap();
         if condition(&report) { Ok(report) } else { Err(format!("{report:#}")) }
     })
     .await
@@ -183,7 +183,7 @@ async fn an_audit_resumes_after_a_crash_and_keeps_its_findings() {
         corrupt(&service.data.join(zone), 0);
     }
     // At this rate each object is a part of its own, and takes three seconds.
-    let started = service.json("audit --no-wait --mebibytes-per-second 160KB --settle-seconds 0");
+    let started = service.json("data-audit start --no-wait --bandwidth 160KB --settle 0s");
     wait_for_report(&service, |report| report["chunks"] != 0).await;
     service.text("job pause audit");
     let before = wait_for_report(&service, |report| report["paused"] == true || report["state"] == "done").await;
@@ -239,7 +239,7 @@ async fn every_version_that_needs_a_lost_chunk_is_named() {
     assert_eq!(damaged_objects(&found), [&noncurrent, "default films 0 null", "default films copy null"], "{found:#}");
     assert_eq!((&found["damagedObjectCount"], &found["damagedObjectsTruncated"]), (&json!(3), &json!(false)));
     assert_eq!(found["objects"]["versions"], OBJECTS + 1 + 3 + 2, "the second scan counts nothing");
-    let text = service.run("audit --show").output;
+    let text = service.run("data-audit status").output;
     assert!(text.contains("3 object versions cannot be read in full"), "{text}");
     assert!(text.contains(&format!("acme     videos  two\\nlines  {version}  a chunk has no intact copy\n")), "{text}");
 }

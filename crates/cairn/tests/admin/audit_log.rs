@@ -12,10 +12,10 @@ const SECRET: &str = "hunter2-hunter2";
 fn make_changes(service: &Service) -> String {
     assert_eq!(service.post("/v1/buckets", r#"{"name":"photos"}"#).0, 200);
     service.text("tenant create acme --uid 1f2e");
-    service.text("bucket set-quota photos --tenant default --size 1Ki --objects 5");
-    service.text(&format!("key import --bucket photos --readonly --access-key-id OLD --secret-access-key {SECRET}"));
+    service.text("bucket set photos --tenant default --size 1Ki --objects 5");
+    service.text(&format!("key import --bucket photos --read-only --access-key-id OLD --secret-access-key {SECRET}"));
     assert_eq!(service.run("account create team --tenant line\nbreak").code, 1);
-    assert_eq!(service.run("zone give-up-volume gland 3 4").code, 1);
+    assert_eq!(service.run("zone abandon-volume gland 3 4 --apply").code, 1);
     service.key("--whole-tenant").access_key_id
 }
 

@@ -128,7 +128,7 @@ fn state_after(steps: usize) -> Vec<Option<Vec<u8>>> {
 #[tokio::test]
 async fn a_backup_under_load_restores_every_acknowledged_write() {
     let service = filled().await;
-    let key = service.key("--bucket bucket --readonly");
+    let key = service.key("--bucket bucket --read-only");
     let versions = Fixture::create(&service.root, "versions").await;
     service.text("master-key rotate");
     let scratch = Scratch::of(&service);
@@ -196,7 +196,7 @@ async fn a_backup_under_load_restores_every_acknowledged_write() {
         assert!((*least..=most).any(|steps| state_after(steps) == found), "writer {writer}, steps {least} to {most}");
     }
     restored.text("zone wait --timeout 1m");
-    let audit = restored.run("audit --settle-seconds 1");
+    let audit = restored.run("data-audit start --settle 1s");
     assert_eq!(audit.code, 0, "{audit:?}");
     put(&restored, "new", vec![1; 100_000]).await;
     assert_intact(&restored).await;
@@ -316,7 +316,7 @@ async fn damage_is_reported_and_an_unfinished_restore_is_not_served() {
     scratch.assert_fails(&service.data, "verify backup", &["is missing", "1 file is damaged"]);
     let partial = scratch.restore(" --skip-damaged");
     assert!(get(&partial.root, "kept").await == Some(vec![2; 100_000]));
-    let audit = partial.run("audit --settle-seconds 1");
+    let audit = partial.run("data-audit start --settle 1s");
     assert!(audit.code == 1 && audit.output.contains("lost") && !audit.output.contains("kept"), "{audit:?}");
     assert_eq!(scratch.json(&service.data, "create backup")["blobsCopied"], 1);
     scratch.json(&service.data, "verify backup");

@@ -20,15 +20,26 @@ fn as_powershell_saves(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}\n").replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
+/// The command that replaces a document with a file, or deletes it with `none`.
+fn setter(kind: &str, file: &str) -> String {
+    if kind == "lifecycle" {
+        format!("lifecycle set files --rules {file} --apply")
+    } else {
+        format!("bucket set files --{kind} {file}")
+    }
+}
+
+/// Sets a document. If that succeeds, the output is the stored document.
 fn set(service: &Service, kind: &str, content: impl AsRef<[u8]>) -> Outcome {
-    service.run(&format!("bucket config set files {kind} {}", saved(service, content)))
+    let outcome = service.run(&setter(kind, &saved(service, content)));
+    if outcome.code == 0 { service.run(&format!("bucket show files --document {kind}")) } else { outcome }
 }
 
 /// Asserts that each form stores the document whose root contains `expected`.
 #[track_caller]
 fn assert_stores(service: &Service, kind: &str, forms: &[Value], expected: &str) {
     for form in forms {
-        service.text(&format!("bucket config delete files {kind}"));
+        service.text(&setter(kind, "none"));
         let text = form.as_str().map_or_else(|| format!("{form:#}"), str::to_owned);
         let outcome = set(service, kind, as_powershell_saves(&text));
         let inside = outcome.output.split_once("/\">").and_then(|(_, rest)| rest.rsplit_once("</")).map(|(inside, _)| inside);
@@ -141,9 +152,9 @@ async fn a_mistake_is_named_and_changes_nothing() {
     ] {
         let outcome = set(&service, kind, text);
         assert!(outcome.code != 0 && outcome.error.contains(expected), "{text}: {outcome:?}");
-        assert_eq!(service.json(&format!("bucket config get files {kind}")), json!({}), "{text}");
+        assert_eq!(service.json(&format!("bucket show files --document {kind}")), json!({}), "{text}");
         if kind == "lifecycle" {
-            let outcome = service.run(&format!("lifecycle preview files {}", saved(&service, text)));
+            let outcome = service.run(&format!("lifecycle set files --rules {}", saved(&service, text)));
             assert!(outcome.code != 0 && outcome.error.contains(expected), "{text}: {outcome:?}");
         }
     }
@@ -155,13 +166,13 @@ async fn a_rule_without_a_filter_covers_the_bucket_and_a_thousand_rules_fit() {
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("files", "old"))).await, 200);
     let past = json!({ "Date": "2020-01-01T00:00:00Z" });
     let file = saved(&service, json!({ "Rules": [{ "Expiration": past, "ID": "all", "Status": "Enabled" }] }).to_string());
-    assert_eq!(service.json(&format!("lifecycle preview files file://{file}"))["counts"]["deleted"], 1);
+    assert_eq!(service.json(&format!("lifecycle set files --rules file://{file}"))["counts"]["deleted"], 1);
 
     let rule = |number| json!({ "Status": "Enabled", "Filter": { "Prefix": format!("{number}/") }, "Expiration": past });
     let file = saved(&service, as_powershell_saves(&format!("{:#}", json!({ "Rules": (0..1000).map(rule).collect::<Value>() }))));
-    assert_eq!(service.json(&format!("lifecycle preview files {file}"))["counts"]["deleted"], 0);
-    let outcome = Outcome::of(service.command("bucket config set files lifecycle -").stdin(File::open(file).unwrap()));
-    assert_eq!(outcome.output.matches("<Rule>").count(), 1000, "{}", outcome.error);
+    assert_eq!(service.json(&format!("lifecycle set files --rules {file}"))["counts"]["deleted"], 0);
+    let outcome = Outcome::of(service.command(&setter("lifecycle", "-")).stdin(File::open(file).unwrap()));
+    assert_eq!(service.text("bucket show files --document lifecycle").matches("<Rule>").count(), 1000, "{}", outcome.error);
     assert!(service.log().lines().all(|line| line.len() < 100_000), "the audit log shortens the document");
 
     let origins: Vec<_> = (0..2000).map(|number| format!("https://{number}.example")).collect();

@@ -99,7 +99,7 @@ async fn no_zone_holds_plaintext_and_objects_survive_the_loss_of_each_zone() {
         })
         .await;
         // The zone votes before repair has copied its chunks.
-        WAIT.until("every copy is intact", async || service.run("audit --settle-seconds 1").code == 0).await;
+        WAIT.until("every copy is intact", async || service.run("data-audit start --settle 1s").code == 0).await;
     }
     assert_eq!(service.json("master-key status")["masterKeys"].as_array().unwrap().len(), 2);
 
@@ -164,7 +164,7 @@ async fn a_rotation_survives_kill_9() {
     }
     let status = service.json("master-key status");
     let (current, others) = status["masterKeys"].as_array().unwrap().split_first().unwrap();
-    let destroy = |key: &Value| service.run(&format!("master-key destroy {}", key["id"].as_str().unwrap()));
+    let destroy = |key: &Value| service.run(&format!("master-key delete {} --apply", key["id"].as_str().unwrap()));
     assert!(destroy(current).error.contains("still in use"));
     assert!(others.len() >= 4 && others.iter().all(|key| destroy(key).code == 0), "{status}");
     let service = service.kill_and_restart();

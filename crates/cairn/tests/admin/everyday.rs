@@ -15,7 +15,6 @@ async fn everyday_tasks() {
         succeed(&service.root, S3Request::new("PUT", path("photos", key)).body(vec![0; size])).await;
     }
     set_changes_only_what_it_names(&service);
-    replaced_commands_warn_of_what_they_remove(&service);
     resources_are_shown_and_deleted_by_name(&service);
     mistakes_in_policies_are_reported(&service);
     usage_has_prefixes(&service);
@@ -40,24 +39,6 @@ fn set_changes_only_what_it_names(service: &Service) {
     service.assert_fails("bucket set photos --size 20GiB --cors /dev/null", 1, &["cors", "Nothing was changed."]);
     assert_eq!(service.json("bucket show photos")["quota"], json!({ "bytes": 10_u64 << 30 }));
     service.assert_fails("key create --bucket photos --expires soon --json", 2, &["\"Invalid\"", "--expires"]);
-}
-
-fn replaced_commands_warn_of_what_they_remove(service: &Service) {
-    for (line, undo) in [
-        ("bucket set-quota photos --objects 1000", "bucket set photos --size 10GiB"),
-        ("bucket set-quota photos", "bucket set photos --objects 1,000"),
-        ("bucket set-limit photos --bytes 1GB --json", "bucket set photos --requests 10,000"),
-        ("tenant set-quota acme", "tenant set acme --buckets 100"),
-        ("tenant set-limit acme --bytes 1GB", "tenant set acme --requests 5"),
-        ("bucket set-quota photos --size none", ""),
-        ("bucket set-limit photos --none", ""),
-    ] {
-        let Outcome { code, error, .. } = service.run(line);
-        assert!(
-            code == 0 && error.contains(undo) && error.to_lowercase().contains("warning") != undo.is_empty(),
-            "{line}: {error}"
-        );
-    }
 }
 
 fn resources_are_shown_and_deleted_by_name(service: &Service) {
@@ -150,7 +131,6 @@ async fn a_bulk_deletion_is_logged(service: &Service) {
 
 fn a_purge_is_previewed(service: &Service) {
     service.text("bucket delete photos");
-    service.assert_fails("bucket purge photos", 1, &["photos is in the trash", "trash purge"]);
     service.assert_fails("trash purge photos --tenant acme --apply", 1, &["there is no bucket"]);
     assert_contains(&service.text("trash purge photos"), &["511 B", "--apply"]);
     assert_contains(&service.run("trash restore photos").error, &["is private", "bucket publish"]);

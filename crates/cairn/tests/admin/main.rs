@@ -130,8 +130,8 @@ async fn a_readonly_key_reads_everything_of_its_bucket_and_writes_nothing() {
     let service = Service::start();
     let fixture = Fixture::create(&service.root, "photos").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("photos", "source")).body("x")).await, 200);
-    let key = service.key("--bucket photos --readonly");
-    let tenant_key = service.key("--whole-tenant --readonly");
+    let key = service.key("--bucket photos --read-only");
+    let tenant_key = service.key("--whole-tenant --read-only");
 
     let before = fixture.state(&service.root).await;
     for (key, who) in [(&key, "a readonly key"), (&tenant_key, "a readonly key of the tenant")] {
@@ -158,7 +158,7 @@ async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
     let kept = service.key("--bucket mine");
     assert_eq!(status(&key, &S3Request::new("PUT", path("mine", "a")).body("a")).await, 200);
 
-    let printed = service.text(&format!("key revoke {}", key.access_key_id));
+    let printed = service.text(&format!("key delete {}", key.access_key_id));
     assert_eq!(printed, format!("Revoked the key {}.\n", key.access_key_id));
     let revoked = tokio::time::Instant::now();
     // The time at which a request was sent counts, because a busy machine can delay its response.
@@ -175,7 +175,7 @@ async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
     assert_eq!(status(&moved(&key), &S3Request::new("GET", path("mine", "a"))).await, 403);
     assert_eq!(status(&moved(&kept), &S3Request::new("GET", path("mine", "a"))).await, 200);
 
-    let again = service.run(&format!("key revoke {}", key.access_key_id));
+    let again = service.run(&format!("key delete {}", key.access_key_id));
     assert_eq!((again.code, again.output.as_str()), (1, ""));
     assert!(again.error.starts_with("cairn: there is no key") && again.error.contains("cairn admin key list"), "{}", again.error);
 }
@@ -229,7 +229,7 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     );
     assert_eq!(by_variable.code, 0, "{}", by_variable.error);
     assert_eq!(by_variable.output, "Imported. The key OLD2 has access to every bucket (full access) in the tenant default.\n");
-    let mut command = service.command("key import --bucket mine --readonly --access-key-id OLD3 --secret-access-key -");
+    let mut command = service.command("key import --bucket mine --read-only --access-key-id OLD3 --secret-access-key -");
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     writeln!(child.stdin.take().unwrap(), "{}", SECRETS[2]).unwrap();
     assert!(child.wait_with_output().unwrap().status.success());
@@ -261,7 +261,7 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
         "{log}"
     );
 
-    assert_eq!(service.run("key revoke OLD=ONE+1").code, 0);
+    assert_eq!(service.run("key delete OLD=ONE+1").code, 0);
     assert_eq!(status(&service.root.with_key("OLD=ONE+1", SECRETS[0]), &put).await, 403);
 }
 
@@ -373,7 +373,7 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     assert_ne!(service.root.access_key_id, old);
     assert_eq!(names_of_buckets(&service.root).await, ["mine"]);
     assert!(service.text("key list").contains(&old));
-    let outcome = service.run(&format!("key revoke {old}"));
+    let outcome = service.run(&format!("key delete {old}"));
     assert!(outcome.code == 0 && outcome.error.is_empty(), "{outcome:?}");
     assert!(!service.text("key list").contains(&old));
 }
@@ -413,7 +413,7 @@ async fn zone_status_and_health_checks_explain_failures() {
     });
     assert_eq!(rebuilt.await["ready"], true);
     assert!(
-        service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.0 MiB"),
+        service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.00 MiB"),
         "{}",
         service.text("zone status")
     );

@@ -236,7 +236,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         let created = done(&format!("account create team-{transport} --tenant tenant-{transport}"));
         let account = created.lines().last().unwrap().to_owned();
         let number = cairn_types::AccountId::parse(&account).unwrap().number().to_string();
-        let key = run(&format!("key create --whole-tenant --readonly --tenant tenant-{transport} --output json"));
+        let key = run(&format!("key create --whole-tenant --read-only --tenant tenant-{transport} --output json"));
         let key: Value = serde_json::from_str(&key.output).unwrap_or_else(|_| panic!("{}", key.error));
         let id = key["accessKeyId"].as_str().unwrap().to_owned();
         assert_eq!(key["secretAccessKey"].as_str().unwrap().len(), 40);
@@ -244,8 +244,8 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
             "key import --whole-tenant --tenant tenant-{transport} --access-key-id OLD-{transport} --secret-access-key imported-secret"
         ));
         done("key create --bucket missing");
-        done(&format!("key revoke {id}"));
-        done(&format!("key revoke {id}"));
+        done(&format!("key delete {id}"));
+        done(&format!("key delete {id}"));
         done(&format!("tenant delete tenant-{transport}"));
         done(&format!("account delete {account}"));
         done(&format!("account delete {account}"));

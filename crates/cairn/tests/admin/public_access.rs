@@ -60,11 +60,11 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     let document = "\u{feff}<WebsiteConfiguration>\r\n<IndexDocument>\r\n<Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>\r\n";
     std::fs::write(&file, document).unwrap();
     service.assert_fails(
-        &format!("bucket config set assets cors {} --tenant acme", file.display()),
+        &format!("bucket set assets --cors {} --tenant acme", file.display()),
         1,
         &["must be CORSConfiguration"],
     );
-    service.text(&format!("bucket config set assets website {} --tenant acme", file.display()));
+    service.text(&format!("bucket set assets --website {} --tenant acme", file.display()));
     service.text("bucket publish assets --tenant acme --all");
     for (domain, cause) in
         [("a.s3.test", "itself"), ("web.test", "itself"), ("10.0.0.1", "host name"), ("https://a.example", "host name")]
@@ -81,10 +81,10 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     let first = alias(&service, "assets");
     service.text("bucket delete assets --tenant acme");
     assert_eq!(anonymous(&service, "www.example", "/").await, 403);
-    service.text("bucket restore assets");
+    service.text("trash restore assets");
     assert_eq!(alias(&service, "assets"), first);
     assert_eq!(anonymous(&service, "s3.test", &path(&first, "img/a")).await, 403);
-    assert!(service.run("bucket config get assets website --tenant acme").error.contains("no website"));
+    assert!(service.run("bucket show assets --document website --tenant acme").error.contains("no website"));
 
     service.text("bucket delete assets --tenant acme");
     assert_eq!(status(&owner, &S3Request::new("PUT", "/assets")).await, 200);
@@ -112,7 +112,7 @@ async fn make_private_overrides_policies_and_acls() {
     for grant in [policy(""), policy(r#", "Condition": {"IpAddress": {"aws:SourceIp": "127.0.0.1/32"}}"#), acl] {
         service.text("public-access unblock --tenant acme --bucket assets");
         if grant.query.is_empty() {
-            service.text(&format!("bucket config set assets ownership {} --tenant acme", file.display()));
+            service.text(&format!("bucket set assets --ownership {} --tenant acme", file.display()));
         }
         assert!(status(&owner, &grant).await < 300, "{grant:?}");
         assert_eq!(anonymous(&service, "s3.test", &target).await, 200, "{grant:?}");
@@ -121,7 +121,7 @@ async fn make_private_overrides_policies_and_acls() {
         assert_eq!(status(&owner, &S3Request::new("GET", "/assets/index.html")).await, 403, "the Deny stays");
     }
     service.text("public-access unblock --tenant acme --bucket assets");
-    service.text("bucket config delete assets ownership --tenant acme");
+    service.text("bucket set assets --ownership none --tenant acme");
     assert_eq!(anonymous(&service, "s3.test", &target).await, 403);
 }
 
@@ -129,7 +129,7 @@ async fn make_private_overrides_policies_and_acls() {
 async fn buckets_of_the_admin_api_get_the_default_ownership() {
     let service = Service::start_with(&["--default-object-ownership", "object-writer"], &[]);
     service.post("/v1/buckets", r#"{"name":"made"}"#);
-    assert!(service.text("bucket config get made ownership").contains("ObjectWriter"));
+    assert!(service.text("bucket show made --document ownership").contains("ObjectWriter"));
 }
 
 #[tokio::test]
@@ -142,11 +142,11 @@ async fn a_restore_under_another_name_cannot_void_a_deny() {
     };
     assert_eq!(status(&owner, &deny("assets*")).await, 204);
     service.text("bucket delete assets --tenant acme");
-    service.assert_fails("bucket restore assets --as old", 1, &["old name"]);
-    service.text("bucket restore assets");
+    service.assert_fails("trash restore assets --as old", 1, &["old name"]);
+    service.text("trash restore assets");
     assert_eq!(status(&owner, &deny("assets")).await, 204);
     service.text("bucket delete assets --tenant acme");
-    service.text("bucket restore assets --as old");
+    service.text("trash restore assets --as old");
     assert_eq!(status(&owner, &S3Request::new("GET", path("old", "index.html"))).await, 200);
     assert_eq!(status(&owner, &S3Request::new("GET", path("old", "img/a"))).await, 403);
 }

@@ -77,8 +77,8 @@ fn an_address_in_use_is_reported_with_its_option() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     assert_fails(&serve(root.path(), &["--listen", &address], &[]), 1, &[&address, "--listen"]);
-    let administration = ["--listen", "127.0.0.1:0", "--admin-listen", &address];
-    assert_fails(&serve(root.path(), &administration, &[]), 1, &[&address, "--admin-listen"]);
+    let administration = ["--listen", "127.0.0.1:0", "--health-listen", &address];
+    assert_fails(&serve(root.path(), &administration, &[]), 1, &[&address, "--health-listen"]);
     for name in ["CAIRN_HEALTH_LISTEN", "CAIRN_METRICS_LISTEN"] {
         assert_fails(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[(name, &address)]), 1, &[&address, name]);
     }
@@ -192,7 +192,7 @@ fn with_json_logs_startup_errors_and_warnings_are_json() {
         (&["--lisen", "x", "--log-format", "json"][..], &[][..], 2, "--lisen"),
         (&["--config", "cairn.toml"], &[], 2, "unknown key lisen"),
         (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", "off")], 1, "cairn.toml cannot be used"),
-        (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", ""), ("CAIRN_REGOIN", "eu")], 1, "Did you mean CAIRN_REGION?"),
+        (&["--data", "cairn.toml"], &[json, ("CAIRN_LOG", ""), ("CAIRN_REGOIN", "eu")], 2, "Did you mean CAIRN_REGION?"),
     ] {
         let refused = serve(root.path(), arguments, variables);
         assert!(refused.code == code && json_messages(&refused.error).contains(expected), "{}", refused.error);

@@ -62,7 +62,7 @@ impl Service {
         let data = directory.path().join("data");
         let mut serve = cairn(&data);
         serve
-            .args(["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"])
+            .args(["serve", "--listen", "127.0.0.1:0", "--health-listen", "127.0.0.1:0"])
             .args(["--metrics-listen", "127.0.0.1:0", "--data"])
             .arg(&data)
             .args(arguments)

@@ -47,7 +47,7 @@ async fn the_trash_is_listed_across_pages() {
         create_bucket(&service.root, &name).await;
         service.post(&format!("/v1/buckets/{name}/trash"), "{}");
     }
-    assert_eq!(service.json("bucket trash")["items"].as_array().map(Vec::len), Some(1001));
+    assert_eq!(service.json("trash list")["items"].as_array().map(Vec::len), Some(1001));
     assert!(service.text("usage").contains("in 1,001 buckets"));
 }
 
@@ -58,11 +58,11 @@ async fn a_quota_takes_the_units_that_cairn_prints_and_kubernetes_quantities() {
     let decimal = 10_000_000_000;
     for (size, bytes) in [("10GiB", binary), ("10Gi", binary), ("10GB", decimal), ("10G", decimal), ("1e10", decimal), ("7", 7)] {
         let bucket: Value =
-            serde_json::from_str(&service.text(&format!("bucket set-quota photos --size {size} --output JSON"))).unwrap();
+            serde_json::from_str(&service.text(&format!("bucket set photos --size {size} --output JSON"))).unwrap();
         assert_eq!(bucket["quota"]["bytes"], bytes, "{size}");
     }
-    service.assert_fails("bucket set-quota photos --size large", 2, &["--size", "512MiB"]);
-    let started = service.json("audit --no-wait --mebibytes-per-second 1GiB --settle-seconds 1m");
+    service.assert_fails("bucket set photos --size large", 2, &["--size", "512MiB"]);
+    let started = service.json("data-audit start --no-wait --bandwidth 1GiB --settle 1m");
     assert!(started["state"].is_string(), "{started}");
     service.wait_for_log("bytes_per_second=1073741824 settle_seconds=60");
 }

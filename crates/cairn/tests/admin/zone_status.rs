@@ -33,7 +33,7 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
     let total = &found["zones"][0]["chunks"]["bytes"];
     assert_eq!(found["zones"][1]["rebuild"], json!({ "copiedBytes": 0, "totalBytes": total, "percent": 0 }), "{found:#}");
     let text = service.text("zone status");
-    assert!(text.contains("gland    rebuilding  incarnation 2  0 chunks, 0 B of 1.0 MiB copied (0%)"), "{text}");
+    assert!(text.contains("gland    rebuilding  incarnation 2  0 chunks, 0 B of 1.00 MiB copied (0%)"), "{text}");
     let refusal = service.run("zone can-stop geneva");
     assert!(refusal.code == 1 && refusal.output.contains("Zone gland is not healthy."), "{refusal:?}");
     let metrics = service.metrics().await.1;
@@ -42,6 +42,6 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
     // A restart spares the minute after which repair would try again.
     let service = service.stop_and_restart(flip).unwrap();
     let waited = service.text("zone wait --timeout 2m");
-    assert!(waited.contains("gland    healthy  1 chunk, 1.0 MiB"), "{waited}");
-    assert!(service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.0 MiB"));
+    assert!(waited.contains("gland    healthy  1 chunk, 1.00 MiB"), "{waited}");
+    assert!(service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.00 MiB"));
 }

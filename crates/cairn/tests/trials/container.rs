@@ -88,8 +88,7 @@ async fn run(name: &str, small_count: u64, large_mib: u64) {
     service.until_replicated([1, 1, 2]).await;
     check(&service, "a rebuild beside slow downloads");
 
-    let audit: Value =
-        serde_json::from_str(&home.admin("audit --output json --settle-seconds 1 --mebibytes-per-second 1GiB")).unwrap();
+    let audit: Value = serde_json::from_str(&home.admin("data-audit start --output json --settle 1s --bandwidth 1GiB")).unwrap();
     assert!(audit["whole"] == true && audit["objects"]["versions"] == small_count + CLIENTS, "{audit:#}");
     check(&service, "the audit");
 

@@ -102,9 +102,9 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
     let seed = seed::of_run("crowd");
     raise_open_files();
     let home = TestDirectory::new("crowd");
-    let listen = ["--admin-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
+    let listen = ["--health-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"];
     // Long timeouts keep the slow connections open for the whole phase.
-    let lenient = ["--header-timeout-ms", "3600000", "--body-timeout-ms", "3600000", "--idle-timeout-ms", "3600000"];
+    let lenient = ["--header-timeout", "1h", "--body-timeout", "1h", "--idle-timeout", "1h"];
     let service = Service::start_with(&home, &[&listen[..], &lenient[..]].concat()).await;
     let mut one = Connection::new(service.root.clone());
     one.expect(S3Request::new("PUT", path("crowd", "")), 200).await;
@@ -132,8 +132,7 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
     service.stop().await;
 
     // With short timeouts, every slow connection is closed.
-    let strict =
-        ["--header-timeout-ms", "2000", "--body-timeout-ms", "3000", "--idle-timeout-ms", "2000", "--min-body-rate", "1000"];
+    let strict = ["--header-timeout", "2s", "--body-timeout", "3s", "--idle-timeout", "2s", "--min-body-rate", "1000"];
     let service = Service::start_with(&home, &[&listen[..], &strict[..]].concat()).await;
     let barrier = Arc::new(Barrier::new(HALF));
     let given_up = tokio::time::timeout(DEADLINE, slow_clients(&service.root, &barrier).join_all()).await;
@@ -166,9 +165,9 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     let service = Service::start_with(
         &home,
         &[
-            ["--admin-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"],
+            ["--health-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"],
             ["--max-requests", &running, "--max-waiting-requests", &running],
-            ["--max-request-wait-ms", "300", "--body-timeout-ms", "3600000"],
+            ["--max-request-wait", "300ms", "--body-timeout", "1h"],
         ]
         .concat(),
     )

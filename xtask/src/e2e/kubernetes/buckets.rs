@@ -168,9 +168,9 @@ fn trash(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let key = fixture.key(suite, "default", "other-credentials")?;
     let listed = key.list(suite, "other")?;
     ensure!(listed.is_empty(), "the new bucket has the old objects: {listed:?}");
-    let trash = fixture.shell(suite, "cairn admin --data data bucket trash")?;
+    let trash = fixture.shell(suite, "cairn admin --data data trash list")?;
     ensure!(trash.contains("other") && trash.contains("default.test"), "{trash}");
-    fixture.shell(suite, "cairn admin --data data bucket restore other --as rescued")?;
+    fixture.shell(suite, "cairn admin --data data trash restore other --as rescued")?;
     fixture.apply(suite, "default", &bucket("rescued", &Value::Null))?;
     fixture.shell(suite, &format!("{READY}/rescued"))?;
     let usage = fixture.get(suite, "default", "buckets.apps.cozystack.io rescued")?["status"]["usage"].clone();

@@ -53,9 +53,7 @@ pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Re
     // These scenarios start their own operators, and the main one watches all namespaces.
     fixture.stop_operator()?;
     suite.check("a field is removed even if the operator crashed right after applying it", |suite| crash(fixture, suite))?;
-    suite.check("new fields wait for the upgrade to be finalized, and other Buckets do not", |suite| {
-        unfinalized(fixture, suite)
-    })?;
+    suite.check("the operator keeps its keys while the upgrade is finalized", |suite| unfinalized(fixture, suite))?;
     fixture.start_operator(suite)
 }
 
@@ -126,7 +124,7 @@ impl<'a> Subject<'a> {
 
     /// Whether the gateway has a configuration of this kind.
     pub fn has(self, suite: &mut Suite<'_, '_>, kind: &str) -> anyhow::Result<bool> {
-        let found: Value = serde_json::from_str(&self.admin(suite, &format!("bucket config get {} {kind}", self.name))?)?;
+        let found: Value = serde_json::from_str(&self.admin(suite, &format!("bucket show {} --document {kind}", self.name))?)?;
         Ok(found["document"].is_string())
     }
 
@@ -248,7 +246,7 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // The operator did not set this rule.
     let rule = "<CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>";
     std::fs::write(suite.scratch.join("cors.xml"), format!("<CORSConfiguration>{rule}</CORSConfiguration>"))?;
-    assets.admin(suite, "bucket config set assets cors cors.xml")?;
+    assets.admin(suite, "bucket set assets --cors cors.xml")?;
     let refused = json!({ "cors": [{ "allowedOrigins": ["*.*"], "allowedMethods": ["GET"] }] });
     let found = assets.apply(suite, &refused, "InvalidConfiguration")?;
     ensure!(message(&found, "Configured").contains("more than one wildcard"), "{found}");
@@ -431,7 +429,7 @@ fn released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
             kept.apply(suite, &json!({}), "Applied")?;
         }
         if policy == "Delete" {
-            fixture.shell(suite, "cairn admin --data data bucket restore kept")?;
+            fixture.shell(suite, "cairn admin --data data trash restore kept")?;
         }
         expect(suite, 403).context(policy)?;
         ensure!(!kept.has(suite, "lifecycle")? && kept.has(suite, "encryption")?, "{policy}: the wrong configurations remain");
@@ -476,7 +474,8 @@ fn crash(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     brief.expect(suite, &object, ORIGIN, 403).map(drop)
 }
 
-/// Runs an operator against a second gateway, which serves the frozen store of format 1.
+/// Runs an operator against a second gateway, which serves the frozen store of format 1. The keys that it issues before the upgrade
+/// is finalized must stay its own (U3).
 fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let directory = suite.directory("old")?;
     let archive = suite.context.workspace.root().join("tests/fixtures/format-1/embedded.tar.xz");
@@ -485,7 +484,7 @@ fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     let health = ports::port();
     let admin = ports::port();
     let serve = format!(
-        "exec cairn serve --data old/data --listen 127.0.0.1:{s3} --admin-listen 127.0.0.1:{health} --tls-cert service.pem \
+        "exec cairn serve --data old/data --listen 127.0.0.1:{s3} --health-listen 127.0.0.1:{health} --tls-cert service.pem \
          --tls-key service.key.pem --admin-api-listen 127.0.0.1:{admin} --admin-api-token-file admin-tokens"
     );
     let mut gateway =
@@ -499,19 +498,21 @@ fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     let mut spec = json!({ "deletionPolicy": "Retain" });
     early.apply(suite, &spec, "Applied")?;
     early.delete(suite)?;
-    spec["public"] = json!({ "prefixes": [""] });
-    spec["objectOwnership"] = "ObjectWriter".into();
-    let found = early.apply(suite, &spec, "UpgradeRequired")?;
-    ensure!(message(&found, "Configured").contains("cairn admin upgrade finalize"), "{found}");
     spec["users"] = json!({ "web": { "prefix": "web/" } });
-    fixture.apply(suite, "early", &bucket("early", &spec))?;
-    Fixture::until("the user's prefix is reported", || Ok(condition(&early.get(suite)?, "Ready").reason == "UpgradeRequired"))?;
-    ensure!(fixture.is_absent(suite, "early", "secret early-web-credentials")?, "the user got a key without its prefix");
-    fixture.shell(suite, "cairn admin --data old/data upgrade finalize")?;
-    early.touch(suite, "finalized")?;
-    // A bucket that was created in format 1 may have its block on.
-    Fixture::until("the fields no longer wait", || {
-        let found = early.get(suite)?;
-        Ok(has_settled(&found, "Applied") || has_settled(&found, "PublicAccessBlocked"))
-    })
+    early.apply(suite, &spec, "Applied")?;
+    let issued = |suite: &mut Suite<'_, '_>| {
+        let keys: Value = serde_json::from_str(&fixture.shell(suite, "cairn admin --data old/data key list --json")?)?;
+        let keys = keys["items"].as_array().into_iter().flatten().filter(|key| key["managedBy"]["kind"] == "operator");
+        anyhow::Ok(keys.map(|key| key["accessKeyId"].clone()).collect::<Vec<_>>())
+    };
+    let before = issued(suite)?;
+    ensure!(!before.is_empty(), "the operator's keys have no issuer");
+    fixture.shell(suite, "cairn admin --data old/data upgrade finalize-format --apply")?;
+    spec["users"]["late"] = json!({ "prefix": "late/" });
+    early.apply(suite, &spec, "Applied")?;
+    let after = issued(suite)?;
+    ensure!(after.len() == before.len() + 1 && before.iter().all(|id| after.contains(id)), "{before:?} became {after:?}");
+    early.delete(suite)?;
+    ensure!(issued(suite)?.is_empty(), "a key has outlived its Bucket");
+    Ok(())
 }

@@ -348,7 +348,7 @@ impl Cosi<'_> {
         for _ in 0..2 {
             self.call(suite, DELETE, &request)?;
         }
-        let trash = self.fixture.shell(suite, "cairn admin --data data bucket trash")?;
+        let trash = self.fixture.shell(suite, "cairn admin --data data trash list")?;
         ensure!(trash.contains(&bucket.name) && !trash.contains(&locked.name), "{trash}");
         Ok(())
     }

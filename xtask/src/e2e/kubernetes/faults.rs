@@ -282,7 +282,7 @@ fn unreachable_endpoint(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
 fn deleted_in_gateway(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     fixture.apply(suite, "default", &bucket("fleeting", &Value::Null))?;
     fixture.shell(suite, &format!("{READY}/fleeting"))?;
-    for vanishes in ["key revoke KEY", "bucket delete fleeting --tenant default.test"] {
+    for vanishes in ["key delete KEY", "bucket delete fleeting --tenant default.test"] {
         let before = fixture.key(suite, "default", "fleeting-credentials")?;
         fixture.shell(suite, &format!("cairn admin --data data {}", vanishes.replace("KEY", &before.id)))?;
         ensure!(matches!(before.get(suite, "fleeting")?.status, 403 | 404), "the old key still works");
@@ -354,7 +354,7 @@ fn gateway_outage(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
     fixture.shell(suite, &format!("{READY}/patient"))?;
     key.wait_until_revoked(suite)?;
     Fixture::until("its bucket is in the trash and its cleanup record is gone", || {
-        let trash = fixture.shell(suite, "cairn admin --data data bucket trash")?;
+        let trash = fixture.shell(suite, "cairn admin --data data trash list")?;
         let notes = fixture.get(suite, super::chart::NAMESPACE, "configmaps --selector apps.cozystack.io/ended-bucket")?;
         Ok(trash.contains("leaving.test") && notes["items"].as_array().is_some_and(|notes| notes.iter().all(is_of_vault)))
     })
@@ -435,7 +435,7 @@ fn bucket_limits(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     ensure!(count == ALLOWED, "there are {count}");
     fixture.shell(suite, &format!("{READY} --all --namespace bounded"))?;
     // The gateway's own limit applies without a ResourceQuota.
-    fixture.shell(suite, &format!("cairn admin --data data tenant set-quota bounded.test --buckets {ALLOWED}"))?;
+    fixture.shell(suite, &format!("cairn admin --data data tenant set bounded.test --buckets {ALLOWED}"))?;
     fixture.shell(suite, "kubectl --namespace bounded delete resourcequota buckets")?;
     Fixture::until("the API server admits another Bucket", || {
         fixture.apply(suite, "bounded", &bucket("one-more", &Value::Null)).map(|()| true)
@@ -444,6 +444,6 @@ fn bucket_limits(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         let found = fixture.get(suite, "bounded", "buckets.apps.cozystack.io one-more")?;
         Ok(condition(&found, "Stalled").is("True", "TooManyBuckets"))
     })?;
-    fixture.shell(suite, "cairn admin --data data tenant set-quota bounded.test")?;
+    fixture.shell(suite, "cairn admin --data data tenant set bounded.test --buckets none")?;
     fixture.shell(suite, &format!("{READY}/one-more --namespace bounded")).map(drop)
 }

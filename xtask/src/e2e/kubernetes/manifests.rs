@@ -110,8 +110,11 @@ const REFUSED: &[(&str, &str)] = &[
     ("clusters.cloudNativePG.restore.time=2026-05-04T13:30:00Z", "needs clusters.cloudNativePG.restore.from"),
     ("clusters.cloudNativePG.restore.from=old,clusters.cloudNativePG.restore.time=2026-05-04 13:30", "RFC 3339"),
     ("clusters.cloudNativePG.restore.from=old,clusters.cloudNativePG.restore.time=2026-02-30T13:30:00Z", "RFC 3339"),
-    ("clusters.postgresql.connection=host=db", "only to the catalog that the chart creates"),
-    ("s3.caSecret=a,s3.authoritySecret=b", "Set only caSecret"),
+    (
+        "clusters.postgresql.connection=host=db,clusters.postgresql.failover=external",
+        "only to the catalog that the chart creates",
+    ),
+    ("s3.authoritySecret=b", "authoritySecret"),
     ("networkPolicy.enabled=false", "networkPolicy.enabled"),
     ("s3.websiteDomain=s3.example", "a domain of their own"),
     ("s3.defaultObjectOwnership=public", "defaultObjectOwnership"),
@@ -249,7 +252,8 @@ fn examples(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
 
 fn seaweedfs(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     let script = std::fs::read_to_string(suite.scratch.join("chart/files/volume-slots.sh"))?;
-    ensure!(!script.contains("$$"), "Kubernetes would reduce $$ in a container's command to $");
+    let start = std::fs::read_to_string(suite.scratch.join("chart/files/start-seaweedfs.sh"))?;
+    ensure!(!script.contains("$$") && !start.contains("$$"), "Kubernetes would reduce $$ in a container's command to $");
     let manifests = Manifests::of_example(fixture, suite, "clusters", "clusters.seaweedfs.volumeSizeLimitMB=30720")?;
     let trial = Manifests::of_example(fixture, suite, "trial", "")?;
     let budget = manifests.get("PodDisruptionBudget", "-seaweedfs")?;
@@ -265,14 +269,16 @@ fn seaweedfs(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
             expect(servers, "/spec/updateStrategy/type", "OnDelete")?;
             expect(servers, &format!("{REQUIRED_ANTI_AFFINITY}/0/labelSelector/matchExpressions/0/values"), json!([zone]))?;
             expect(trial.get("StatefulSet", name)?, REQUIRED_ANTI_AFFINITY, Value::Null)?;
-            expect(container(servers), "/livenessProbe", Value::Null)?;
+            expect(container(servers), "/livenessProbe/exec/command", json!(["cmp", "/etc/cairn/tls/ca.crt", "/tmp/ca.crt"]))?;
             let probe = |field: &str| container(servers)["readinessProbe"][field].as_u64().unwrap_or(1);
             // The longest backoff of a gateway's circuit breaker is 10 s.
             ensure!(probe("periodSeconds") * (probe("successThreshold") - 1) > 10, "{name} is ready before gateways use it");
         }
         let master = manifests.get("StatefulSet", &names[0])?;
         let volume = manifests.get("StatefulSet", &names[1])?;
-        expect(container(volume), "/command", json!(["sh", "-c", script, "volume-slots", "/data", "30720", "weed"]))?;
+        let with_tls = ["sh", "-c", &start, "start-seaweedfs", "/etc/cairn/tls", "/tmp"];
+        let with_slots = ["sh", "-c", &script, "volume-slots", "/data", "30720", "weed"];
+        expect(container(volume), "/command", [&with_tls[..], &with_slots].concat())?;
         ensure!(container(master)["args"].to_string().contains("\"-volumeSizeLimitMB=30720\""), "{}", container(master));
         ensure!(container(master)["args"].to_string().contains("\"-resumeState=true\""), "{}", container(master));
         ensure!(!container(volume)["args"].to_string().contains("-max"), "{}", container(volume));
@@ -285,18 +291,18 @@ fn primary_wait(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> 
     ensure!(help.contains(PRIMARY_WAIT), "the gateway does not read {PRIMARY_WAIT}");
     ensure!(help.contains("10s to 10m"), "the gateway's range for {PRIMARY_WAIT} differs from the chart's");
     let ingress = "ingress.enabled=true,ingress.hosts={s3.example}";
-    for (example, settings, wait, shutdown_ms, grace_period, proxy_timeout) in [
-        ("trial", "", Some("120s"), Some("120000"), 165, "300"),
-        ("trial", "clusters.postgresql.primaryWait=9m30s", Some("570s"), Some("570000"), 615, "600"),
-        ("trial", "gateway.environment.CAIRN_POSTGRESQL_PRIMARY_WAIT=5m", Some("5m"), Some("300000"), 345, "330"),
-        ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT_MS=3000000", Some("120s"), Some("3000000"), 3045, "300"),
+    for (example, settings, wait, shutdown, grace_period, proxy_timeout) in [
+        ("trial", "", Some("120s"), Some("120s"), 165, "300"),
+        ("trial", "clusters.postgresql.primaryWait=9m30s", Some("570s"), Some("570s"), 615, "600"),
+        ("trial", "gateway.environment.CAIRN_POSTGRESQL_PRIMARY_WAIT=5m", Some("5m"), Some("300s"), 345, "330"),
+        ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT=50m", Some("120s"), Some("50m"), 3045, "300"),
         ("existing", "", None, None, 75, "300"),
     ] {
         let manifests = Manifests::of_example(fixture, suite, example, &format!("{ingress},{settings}"))?;
         let gateway = manifests.get("Deployment", "-geneva")?;
         let variable = |name: &str| variables(gateway).find(|variable| variable.0 == name).map(|variable| variable.1);
-        let found = (variable(PRIMARY_WAIT), variable("CAIRN_SHUTDOWN_TIMEOUT_MS"));
-        ensure!(found == (wait, shutdown_ms), "{example} with {settings:?}: {found:?}");
+        let found = (variable(PRIMARY_WAIT), variable("CAIRN_SHUTDOWN_TIMEOUT"));
+        ensure!(found == (wait, shutdown), "{example} with {settings:?}: {found:?}");
         expect(gateway, GRACE_PERIOD, grace_period)?;
         // /readyz fails when the wait runs out, so it must never be the reason for a restart.
         expect(container(gateway), "/livenessProbe/httpGet/path", "/healthz")?;

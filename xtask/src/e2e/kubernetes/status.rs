@@ -190,7 +190,7 @@ fn periodic_resync(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resu
     fixture.apply(suite, "default", &bucket("watched", &serde_json::json!({ "quota": { "objects": 5 } })))?;
     fixture.shell(suite, &format!("{READY}/watched"))?;
     let before = fixture.key(suite, "default", "watched-credentials")?;
-    fixture.shell(suite, &format!("cairn admin --data data key revoke {}", before.id))?;
+    fixture.shell(suite, &format!("cairn admin --data data key delete {}", before.id))?;
     // A Bucket with a quota is reconciled once a minute.
     sleep(Duration::from_secs(30));
     Fixture::until("a new key can access the bucket", || {

@@ -21,7 +21,8 @@ fn check_later(fixture: &Fixture, suite: &mut Suite<'_, '_>, Release { version, 
 
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
+    suite
+        .check("releases of chart 0.1.0 upgrade with the current names of their values", |suite| from_released(fixture, suite))?;
     RELEASES.into_iter().skip(1).try_for_each(|release| check_later(fixture, suite, release))?;
     suite.check("a new Cluster gets the pinned image and its sizes, and an existing one keeps its own", |suite| {
         images(fixture, suite)
@@ -42,30 +43,16 @@ fn from_released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     let released = suite.directory("released")?;
     suite.output(suite.command("tar".as_ref()).arg("-xzf").arg(archive).current_dir(released))?;
     fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
-    // The API server refuses changes to immutable fields. --reuse-values also hides the defaults of all newer values.
-    for (example, values) in [("clusters", "--reuse-values"), ("directories", "--reset-then-reuse-values")] {
-        let script = format!(
-            "helm install {example} released/cairn --namespace {NAMESPACE} --values released/cairn/ci/{example}-values.yaml --set definition.install=false
-             helm upgrade {example} chart --namespace {NAMESPACE} {values}"
-        );
-        fixture.shell(suite, &script)?;
+    // The API server refuses changes to immutable fields.
+    for example in ["clusters", "directories"] {
+        let options = format!("--namespace {NAMESPACE} --values released/cairn/ci/{example}-values.yaml");
+        fixture.shell(suite, &format!("helm install {example} released/cairn {options} --set definition.install=false"))?;
+        let upgrade = format!("helm upgrade {example} chart {options}");
+        suite.fails_with(&mut fixture.command(suite, &format!("{upgrade} --reset-then-reuse-values")), "definition")?;
+        fixture.shell(suite, &format!("{upgrade} --set crd.install=false"))?;
     }
     let master = fixture.get(suite, NAMESPACE, "statefulset clusters-cairn-geneva-master")?;
-    expect(&master, "/spec/template/spec/containers/0/readinessProbe/tcpSocket", Value::Null)?;
-    // The former value names render the same workloads as the current ones.
-    let current = Manifests::of_example(
-        fixture,
-        suite,
-        "existing",
-        "s3.caSecret=s3-authority,clusters.postgresql.caSecret=catalog-authority",
-    )?;
-    let former = Manifests::render(fixture, suite, "--values released/cairn/ci/existing-values.yaml")?;
-    for (name, secret) in [("-geneva", "catalog-authority"), ("-operator", "s3-authority")] {
-        let spec = &former.get("Deployment", name)?["spec"];
-        ensure!(spec.to_string().contains(secret), "{name} does not mount {secret}");
-        expect(current.get("Deployment", name)?, "/spec", spec.clone())?;
-    }
-    Ok(())
+    expect(&master, "/spec/template/spec/containers/0/readinessProbe/tcpSocket", Value::Null)
 }
 
 /// Upgrades the chart of a release after the first. That of 0.2.0 calls itself 0.1.0.
@@ -130,7 +117,10 @@ fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let upgrade = format!("helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values --set clusters.cloudNativePG");
     fixture.shell(
         suite,
-        &format!("{upgrade}.backup.destination=s3://backups,clusters.cloudNativePG.backup.credentialsSecret=key"),
+        &format!(
+            "{upgrade}.backup.destination=s3://backups,clusters.cloudNativePG.backup.credentialsSecret=key \
+             --set clusters.cloudNativePG.backup.method=barmanObjectStore"
+        ),
     )?;
     let old = get(suite, "clusters.postgresql.cnpg.io clusters-cairn-catalog")?;
     fixture.shell(suite, &step("restore")?)?;

@@ -1,4 +1,4 @@
-//! A gateway that serves a [`Store`](super::store::Store), run from any version of the binary.
+//! A gateway that serves a [`Store`](super::store::Store), run from the current or the previous release.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,8 @@ use crate::{ports, wait};
 /// A running gateway. Dropping it kills the process.
 pub struct Gateway {
     running: Running,
+    log: PathBuf,
+    health_port: u16,
     binary: PathBuf,
     /// The store's directory. Commands run there, which keeps the path of the admin socket short.
     directory: PathBuf,
@@ -35,7 +37,7 @@ pub(super) struct Options {
 }
 
 impl Gateway {
-    /// Starts `binary` with the `cairn.toml` in `directory` and waits until it is ready. It logs to `NAME.log` there.
+    /// Starts `binary` with the `cairn.toml` in `directory` without waiting for it. It logs to `NAME.log` there.
     pub(super) fn start(
         context: &mut Context<'_>,
         binary: &Path,
@@ -49,21 +51,20 @@ impl Gateway {
         let metrics_port = ports::port();
         let mut command = Command::new(binary);
         command.env_clear().current_dir(directory).args(["serve", "--config", "cairn.toml", "--data", data]);
-        for (flag, port) in [("--listen", s3_port), ("--admin-listen", health_port), ("--metrics-listen", metrics_port)] {
+        for (flag, port) in [("--listen", s3_port), ("--health-listen", health_port), ("--metrics-listen", metrics_port)] {
             command.arg(format!("{flag}=127.0.0.1:{port}"));
         }
         command.env("CAIRN_ROOT_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID).env("CAIRN_ROOT_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY);
-        // A binary without roles would reject the flags, but ignores the variables.
         create_issuer_keys(directory)?;
         command.env("CAIRN_OIDC_ISSUER", ISSUER).env("CAIRN_OIDC_JWKS_FILE", ISSUER_KEYS);
         command.envs(options.variables.iter().cloned());
         let log = directory.join(format!("{name}.log"));
         context.say(&format!("$ {}", process::shown(&command)))?;
-        let mut running = Running::start(&mut command, Streams::to_log(&File::create(&log)?)?)?;
-        wait_until_ready(&mut running, health_port)
-            .with_context(|| format!("the gateway did not start:\n{}", std::fs::read_to_string(&log).unwrap_or_default()))?;
+        let running = Running::start(&mut command, Streams::to_log(&File::create(&log)?)?)?;
         Ok(Self {
             running,
+            log,
+            health_port,
             binary: binary.to_owned(),
             directory: directory.to_owned(),
             data: data.to_owned(),
@@ -71,6 +72,11 @@ impl Gateway {
             metrics_port,
             script_variables: options.script_variables.clone(),
         })
+    }
+
+    pub(super) fn wait_until_ready(&mut self) -> anyhow::Result<()> {
+        let ready = wait_until_ready(&mut self.running, self.health_port);
+        ready.with_context(|| format!("the gateway did not start:\n{}", std::fs::read_to_string(&self.log).unwrap_or_default()))
     }
 
     /// The host and port of its S3 API.
@@ -124,7 +130,7 @@ impl Gateway {
             };
             let zones = status["zones"].as_array().context("the status has no zones")?;
             let repair = &status["repair"];
-            // Old releases have no verdict. The queue is also empty before a rebuild's scan has found the lost copies.
+            // The queue is also empty before a rebuild's scan has found the lost copies.
             let is_repaired = repair["known"] == true && repair["rebuilding"] == false && repair["incompleteBlobs"] == 0;
             ensure!(zones.iter().all(is_healthy) && is_repaired, "{status}");
             Ok(())
@@ -136,7 +142,7 @@ impl Gateway {
     /// shards of each erasure-coded chunk, and a good copy of every other chunk that is not lost.
     pub(super) fn audit_copies(&self, fixture: &Fixture) -> anyhow::Result<Value> {
         self.wait_until_healthy()?;
-        let output = self.admin_command("audit --settle-seconds 1 --mebibytes-per-second 4096").output()?;
+        let output = self.admin_command("data-audit start --settle 1s --bandwidth 4GiB").output()?;
         let audit: Value =
             serde_json::from_slice(&output.stdout).with_context(|| format!("the audit has no result: {output:?}"))?;
         let lost = fixture.lost_chunks();
@@ -160,11 +166,16 @@ impl Gateway {
         Ok(())
     }
 
-    /// Raises the store to the latest format, and returns that.
-    pub fn finalize_upgrade(&self) -> anyhow::Result<u32> {
-        let status = self.admin("upgrade finalize")?;
+    /// Starts to finalize the upgrade, without waiting for the result.
+    pub(super) fn start_finalizing(&self, context: &Context<'_>) -> anyhow::Result<Running> {
+        Running::start(&mut self.admin_command("upgrade finalize-format --apply"), Streams::to_log(&context.log)?)
+    }
+
+    /// Raises the store to the latest format.
+    pub fn finalize_upgrade(&self) -> anyhow::Result<()> {
+        let status = self.admin("upgrade finalize-format --apply")?;
         ensure!(status["format"] == status["latestFormat"] && status["canRollBack"] == false, "{status}");
-        Ok(serde_json::from_value(status["format"].clone())?)
+        Ok(())
     }
 
     /// Shuts the gateway down gracefully.

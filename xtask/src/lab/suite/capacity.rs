@@ -1,7 +1,6 @@
 //! Scenarios about space: volume slots under many gateways, and what `cairn doctor` reports about WAL and vacuum.
 
 use std::fs::File;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -27,7 +26,7 @@ impl Suite<'_, '_> {
         let name = self.name()?;
         let zone = self.primary()?;
         let configuration = component::directory(name, Home::Zone(zone), gateway::NAME).join("cairn.toml");
-        let mut command = Command::new("nsenter");
+        let mut command = crate::process::without_cairn_variables("nsenter");
         command.arg(format!("--net={}", namespaces::path(&name.namespace(Place::Zone(zone))).display())).arg("--");
         let output = command.arg(self.context.cairn()).args(["doctor", "--json", "--config"]).arg(configuration).output()?;
         let report: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("cairn doctor: {output:?}"))?;

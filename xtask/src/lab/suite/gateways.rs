@@ -277,7 +277,7 @@ impl Suite<'_, '_> {
         let task = ["watch", id, secret, &accepted.to_string_lossy(), &gateways[0], &gateways[1], &gateways[2]];
         let watching = self.journal(&task, &output)?;
         wait_for_lines(&accepted, gateways.len())?;
-        self.administer(Zone::Gland, &["key", "revoke", id])?;
+        self.administer(Zone::Gland, &["key", "delete", id])?;
         let revoked = clock::seconds_since_1970();
         let report = Self::client_report(watching, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
         let all = report["last_taken_s"].as_array().context("the client does not report when the key was last accepted")?;
@@ -323,7 +323,7 @@ impl Suite<'_, '_> {
     pub fn audit(&mut self) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
         self.zone_wait(Zone::Gland, RECOVERY_SECONDS_MAX)?;
-        let audit = self.administer(Zone::Gland, &["audit", "--settle-seconds", "5"])?;
+        let audit = self.administer(Zone::Gland, &["data-audit", "start", "--settle", "5s"])?;
         ensure!(audit["whole"] == true, "{audit}");
         let line = format!("       {} versions, {} chunks in three zones", audit["objects"]["versions"], audit["chunks"]);
         self.context.say(&line)

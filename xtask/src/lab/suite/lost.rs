@@ -38,7 +38,7 @@ impl Suite<'_, '_> {
             Ok(())
         })?;
         let declared_lost = clock::now();
-        self.administer(reporter, &["zone", "give-up-volume", zone.name(), &volume.to_string()])?;
+        self.administer(reporter, &["zone", "abandon-volume", zone.name(), &volume.to_string(), "--apply"])?;
         self.audit()?;
         let line = format!("       volume {volume} of {} was rebuilt in {}", zone.name(), seconds(declared_lost.elapsed()));
         self.context.say(&line)
@@ -61,7 +61,7 @@ impl Suite<'_, '_> {
         })?;
         let before = self.zone_status(zone, reporter)?;
         ensure!(before["takesWrites"] == false, "an unverified cluster takes writes: {before}");
-        let response = self.administer(reporter, &[&ask[..], &["--confirm"]].concat())?;
+        let response = self.administer(reporter, &[&ask[..], &["--apply"]].concat())?;
         ensure!(response["done"] == true && response["next"].as_u64() > before["incarnation"].as_u64(), "{response}");
         for gateway in Zone::ALL {
             wait::until("the new cluster takes writes", RECOVERY_SECONDS_MAX, || {

@@ -1,4 +1,4 @@
-//! A rolling upgrade from an earlier release under load, on a sharded catalog (U1, U2).
+//! A rolling upgrade from the previous release under load, on a sharded catalog (U1, U2).
 
 use std::fs::File;
 use std::path::Path;
@@ -64,33 +64,18 @@ impl Suite<'_, '_> {
         install(previous, link)?;
         self.restart_gateway(STRAGGLER)?;
         let status = self.administer(Zone::Geneva, &["upgrade", "status"])?;
-        let is_older = status["latestFormat"].as_u64().context("the status has no latest format")? > u64::from(format);
-        ensure!(
-            status["format"] == format && status["canRollBack"] == is_older && status["olderGateways"] == is_older,
-            "{status}"
-        );
-        let ensure_load_runs = || {
-            let took = began.elapsed();
-            ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
-            Ok(())
-        };
+        ensure!(status["format"] == format && status["canRollBack"] == true && status["olderGateways"] == true, "{status}");
         install(&current, link)?;
-        if is_older {
-            // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
-            self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
-            let mut requests = self.requests_to_straggler("queued")?;
-            self.finalize_upgrade()?;
-            self.lab()?.heal(STRAGGLER)?;
-            ensure_load_runs()?;
-            requests.extend(self.requests_to_straggler("resumed")?);
-            Self::expect_refusals(requests)?;
-            self.restart_gateway(STRAGGLER)?;
-        } else {
-            // The straggler has the latest format, so it keeps serving its share of the load.
-            self.finalize_upgrade()?;
-            self.restart_gateway(STRAGGLER)?;
-            ensure_load_runs()?;
-        }
+        // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
+        self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
+        let mut requests = self.requests_to_straggler("queued")?;
+        self.finalize_upgrade()?;
+        self.lab()?.heal(STRAGGLER)?;
+        let took = began.elapsed();
+        ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
+        requests.extend(self.requests_to_straggler("resumed")?);
+        Self::expect_refusals(requests)?;
+        self.restart_gateway(STRAGGLER)?;
 
         let deadline = clock::now() + LOAD + Duration::from_secs(RECOVERY_SECONDS_MAX);
         let report = Self::client_report(client, &output, deadline)?;
@@ -148,8 +133,7 @@ impl Suite<'_, '_> {
             .collect()
     }
 
-    /// Release 0.2.0 waits 45 s for the catalog, for one request after another. So most requests time out before their
-    /// 503.
+    /// A gateway that is locked out waits for the catalog, so a request can time out before its 503.
     fn expect_refusals(requests: Vec<(Running, std::path::PathBuf)>) -> anyhow::Result<()> {
         for (mut request, output) in requests {
             let status = request.wait(clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;

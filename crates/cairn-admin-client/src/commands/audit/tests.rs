@@ -17,7 +17,7 @@ fn audit() -> Audit {
         seconds: 61,
         whole: true,
         bucket: None,
-        contents: Some(AuditedContents { verified: 1500, ..AuditedContents::default() }),
+        contents: AuditedContents { verified: 1500, ..AuditedContents::default() },
         objects: AuditedObjects { buckets: 2, versions: 1500, bytes: 3 << 20, broken: 0 },
         chunks: 1200,
         chunks_without_copy: 0,
@@ -38,12 +38,12 @@ fn a_healthy_audit_is_rendered() {
         text(&audit),
         "\
 Healthy: all objects are complete, and every chunk is intact in all three zones.
-Checked 1,500 objects in 2 buckets (3.0 MiB, including noncurrent versions) and 1,200 chunks in 61 s.
+Checked 1,500 objects in 2 buckets (3.00 MiB, including noncurrent versions) and 1,200 chunks in 61 s.
 
-ZONE     INTACT          MISSING  CORRUPT  NOT READ  UNCOMMITTED  ORPHANED
-geneva   1,200, 4.0 MiB  0        0        0         none         none
-gland    1,200, 4.0 MiB  0        0        0         none         none
-lucerne  1,200, 4.0 MiB  0        0        0         1, 1.0 MiB   none
+ZONE     INTACT           MISSING  CORRUPT  NOT READ  UNCOMMITTED  ORPHANED
+geneva   1,200, 4.00 MiB  0        0        0         none         none
+gland    1,200, 4.00 MiB  0        0        0         none         none
+lucerne  1,200, 4.00 MiB  0        0        0         1, 1.00 MiB  none
 "
     );
 }
@@ -61,16 +61,16 @@ fn problems_are_rendered() {
         "ATTENTION: 2 objects refer to data that no online zone can read.",
         "ATTENTION: 1 chunk has no intact copy in any reachable zone.",
         "Do not delete any zone's files.",
-        "geneva   1,200, 4.0 MiB  0        1 (3 replaced)  0         none         none",
-        "gland    1,200, 4.0 MiB  1        0               0         none         1, 512 B",
-        "lucerne  1,200, 4.0 MiB  0        0               0         none         not listed",
+        "geneva   1,200, 4.00 MiB  0        1 (3 replaced)  0         none         none",
+        "gland    1,200, 4.00 MiB  1        0               0         none         1, 512 B",
+        "lucerne  1,200, 4.00 MiB  0        0               0         none         not listed",
         "geneva: chunk 1.2.0 is corrupt",
     ] {
         assert!(text.lines().any(|own| own == line), "{line}\n{text}");
     }
     let running = Audit { state: AuditState::Copies, whole: false, ..audit };
     assert!(
-        super::text(&running).starts_with("The audit is running. Reading copies: 12.0 MiB read, 1,200 chunks so far."),
+        super::text(&running).starts_with("The audit is running. Reading copies: 12.00 MiB read, 1,200 chunks so far."),
         "{}",
         super::text(&running)
     );
@@ -79,14 +79,13 @@ fn problems_are_rendered() {
 #[test]
 fn only_an_audit_that_has_checked_everything_says_healthy() {
     let unchecked = UncheckedVersions { customer_key: 2, key_unavailable: 1, ..UncheckedVersions::default() };
-    let encrypted = Audit { contents: Some(AuditedContents { unchecked, ..AuditedContents::default() }), ..audit() };
+    let encrypted = Audit { contents: AuditedContents { unchecked, ..AuditedContents::default() }, ..audit() };
     let bucket = AuditedBucket { tenant: "acme".to_owned(), name: "films".to_owned(), intact: true };
     let limited = Audit { whole: false, bucket: Some(bucket), ..audit() };
     for (audit, reason) in [
         (&encrypted, "The content of 2 objects was not checked: only the client has the SSE-C key."),
         (&encrypted, "The content of 1 object was not checked: the KMS key is disabled or deleted."),
         (&limited, "covers only the bucket films of the tenant acme"),
-        (&Audit { contents: None, ..audit() }, "does not compare objects with their checksums"),
     ] {
         let text = text(audit);
         assert!(text.starts_with("No problem was found") && text.contains(reason), "{text}");
@@ -112,14 +111,10 @@ fn damaged_objects_are_kept_until_the_sweep_if_copies_may_be_unreferenced() {
 }
 
 #[test]
-fn rates_and_waits_take_units_and_bare_numbers_keep_theirs() {
-    for (text, bytes) in [("1", 1 << 20), ("+64", 64 << 20), ("1048576", 1 << 40), ("200MB", 200_000_000), ("1GiB", 1 << 30)] {
-        assert_eq!(parse_rate(text), Ok(bytes), "{text}");
-    }
+fn a_wait_is_rounded_up_to_seconds() {
     for (text, seconds) in [("0", 0), ("3600", 3600), ("90s", 90), ("5m", 300), ("1h", 3600), ("500ms", 1)] {
         assert_eq!(parse_settle(text), Ok(seconds), "{text}");
     }
-    assert!(["0", "1048577", "-1", "fast"].iter().all(|text| parse_rate(text).is_err()));
     assert!(["3601", "2h", "-1", "soon"].iter().all(|text| parse_settle(text).is_err()));
 }
 

@@ -31,10 +31,10 @@ fn grants(line: &str) -> Vec<(Scope, Option<String>, Access)> {
 fn flags_map_to_grants() {
     let bucket = |name: &str, access| (Scope::Bucket, Some(name.to_owned()), access);
     assert_eq!(grants("key create --bucket photos"), [bucket("photos", Access::Write)]);
-    assert_eq!(grants("key create --bucket photos --readonly"), [bucket("photos", Access::Read)]);
+    assert_eq!(grants("key create --bucket photos --read-only"), [bucket("photos", Access::Read)]);
     assert_eq!(grants("key create --bucket a1b --bucket c2d"), [bucket("a1b", Access::Write), bucket("c2d", Access::Write)]);
     assert_eq!(grants("key create --whole-tenant"), [(Scope::Tenant, None, Access::Administer)]);
-    assert_eq!(grants("key create --whole-tenant --readonly"), [(Scope::Tenant, None, Access::Read)]);
+    assert_eq!(grants("key create --whole-tenant --read-only"), [(Scope::Tenant, None, Access::Read)]);
     assert_eq!(grants("key create --root"), [(Scope::Store, None, Access::Administer)]);
     let import = "key import --access-key-id AK --secret-access-key";
     for flags in ["", " --read-only", " --prefix a/"] {
@@ -42,7 +42,7 @@ fn flags_map_to_grants() {
         assert!(refusal.contains("--whole-tenant"), "{refusal}");
     }
     assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t --whole-tenant")), [(Scope::Tenant, None, Access::Administer)]);
-    assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t --bucket photos --readonly")), [bucket("photos", Access::Read)]);
+    assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t --bucket photos --read-only")), [bucket("photos", Access::Read)]);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn flags_map_to_a_scope_for_created_and_imported_keys() {
         assert_eq!((key.own_buckets, key.grants, key.expires), (true, Vec::new(), text("7d")));
     }
     for flags in
-        ["--own-buckets", "--own-buckets --account a --readonly", "--root --no-delete", "--whole-tenant --allow-delete a"]
+        ["--own-buckets", "--own-buckets --account a --read-only", "--root --no-delete", "--whole-tenant --allow-delete a"]
     {
         assert!(parse(&format!("key create {flags}")).is_err(), "{flags}");
     }

@@ -34,12 +34,12 @@ fn remote_options_never_fall_back_to_the_local_gateway() {
 fn invalid_command_lines_are_rejected() {
     for (line, kind) in [
         ("key create", ErrorKind::MissingRequiredArgument),
-        ("key create --readonly", ErrorKind::MissingRequiredArgument),
-        ("key create --root --readonly", ErrorKind::ArgumentConflict),
+        ("key create --read-only", ErrorKind::MissingRequiredArgument),
+        ("key create --root --read-only", ErrorKind::ArgumentConflict),
         ("key create --root --tenant t", ErrorKind::ArgumentConflict),
         ("key create --whole-tenant --bucket photos", ErrorKind::ArgumentConflict),
         ("key import --access-key-id AK", ErrorKind::MissingRequiredArgument),
-        ("zone choose-history --confirm", ErrorKind::MissingRequiredArgument),
+        ("zone choose-history --apply", ErrorKind::MissingRequiredArgument),
         ("zone", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
         ("zone status --output yaml", ErrorKind::InvalidValue),
     ] {

@@ -28,13 +28,13 @@ fn assert_refused(home: &TestDirectory, line: &str, message: &str) {
     assert!(contents(&home.data()) == before, "{line}: refused, and something was changed");
 }
 
-/// Checks that the command is a dry run without `--confirm`, and changes only identity files with it.
+/// Checks that the command is a dry run without `--apply`, and changes only identity files with it.
 fn assert_adopted(home: &TestDirectory, line: &str, message: &str) {
     let before = contents(&home.data());
     let output = home.admin(&format!("zone adopt-directory {line}"));
     assert!(output.contains(message) && output.contains("Nothing was changed. To proceed"), "{output}");
     assert!(contents(&home.data()) == before, "the dry run changed something");
-    let output = home.admin(&format!("zone adopt-directory {line} --confirm"));
+    let output = home.admin(&format!("zone adopt-directory {line} --apply"));
     assert!(output.contains(message) && output.contains("Done: the directory no longer has to be a mount point."), "{output}");
     let after = contents(&home.data());
     let differs = |path: &&std::path::PathBuf| before.get(*path) != after.get(*path);
@@ -55,7 +55,7 @@ async fn a_zone_that_left_its_mount_can_be_adopted() {
     fixture.write(&service, "meanwhile", &LENGTHS).await;
     let status = fixture.until_status("gland    rejected").await;
     assert!(status.contains(OFF_ITS_MOUNT), "{status}");
-    let running = adopt(&fixture.home, "gland --confirm");
+    let running = adopt(&fixture.home, "gland --apply");
     assert!(running.code == 1 && running.error.contains("another process is using"), "{running:?}");
     service.stop().await;
     assert_adopted(&fixture.home, "gland", "which matches the other zones' records. The zone resumes from there");
@@ -71,7 +71,7 @@ async fn a_store_that_left_its_mounts_can_be_adopted() {
     note_everywhere(&fixture.home, &[0, 1, 2]);
     let output = Service::try_start(&fixture.home).await.err().unwrap();
     assert_eq!(output.matches(OFF_ITS_MOUNT).count(), 3, "{output}");
-    assert_refused(&fixture.home, "geneva gland --confirm", &format!("lucerne: {OFF_ITS_MOUNT}"));
+    assert_refused(&fixture.home, "geneva gland --apply", &format!("lucerne: {OFF_ITS_MOUNT}"));
     assert_adopted(&fixture.home, "geneva gland lucerne", "geneva: ");
     let service = Service::start(&fixture.home).await;
     fixture.write(&service, "later", &LENGTHS).await;
@@ -105,15 +105,15 @@ async fn only_a_zones_own_and_newest_directory_can_be_adopted() {
     };
 
     install(&old);
-    assert_refused(&fixture.home, "gland --confirm", "it may be an old copy");
+    assert_refused(&fixture.home, "gland --apply", "it may be an old copy");
     install(&fixture.home.zone(lucerne));
-    assert_refused(&fixture.home, "gland --confirm", "it holds the zone lucerne, not gland");
+    assert_refused(&fixture.home, "gland --apply", "it holds the zone lucerne, not gland");
     install(&home.zone(gland));
-    assert_refused(&fixture.home, "gland --confirm", "it belongs to another store");
+    assert_refused(&fixture.home, "gland --apply", "it belongs to another store");
     remove(&directory);
     std::fs::create_dir(&directory).unwrap();
     std::fs::write(directory.join("photos"), "of the lake").unwrap();
-    assert_refused(&fixture.home, "gland --confirm", "it holds \"photos\", which does not belong in a zone");
+    assert_refused(&fixture.home, "gland --apply", "it holds \"photos\", which does not belong in a zone");
     // Two old copies agree with each other while the up-to-date third zone is offline.
     install(&old);
     let aside = fixture.home.beside("away");
@@ -122,11 +122,11 @@ async fn only_a_zones_own_and_newest_directory_can_be_adopted() {
     std::fs::rename(fixture.home.zone(lucerne), &newest).unwrap();
     copy(&older, &fixture.home.zone(lucerne));
     note_everywhere(&fixture.home, &[gland]);
-    assert_refused(&fixture.home, "gland --confirm", "geneva: its directory is empty");
+    assert_refused(&fixture.home, "gland --apply", "geneva: its directory is empty");
     replace(&fixture.home.zone(lucerne), &newest);
     // Even the right directory is rejected while another zone is offline, because it cannot be verified.
     install(&own);
-    assert_refused(&fixture.home, "gland --confirm", "geneva: its directory is empty");
+    assert_refused(&fixture.home, "gland --apply", "geneva: its directory is empty");
     std::fs::rename(&aside, fixture.home.zone(zone("geneva"))).unwrap();
     assert_refused(&fixture.home, "zurich", "The store has no zone zurich; its zones are geneva, gland, lucerne.");
 

@@ -16,7 +16,7 @@ async fn tested_backup(fixture: &Fixture, name: &str, is_changed: bool) -> TestD
     service.until_replicated(fixture.incarnations).await;
     let mut connection = Connection::new(service.root.clone());
     connection.expect(S3Request::new("GET", path("drill", "first/70000")), 200).await;
-    backup.admin("audit");
+    backup.admin("data-audit start");
     if is_changed {
         backup.admin("master-key rotate");
         connection.expect(S3Request::new("PUT", path("drill", "probe")).body("x"), 200).await;
@@ -52,7 +52,7 @@ async fn assert_rebuilt(mut fixture: Fixture, service: Service, zones: &[usize])
         assert!(fixture.home.zone(*zone).join("diverged-1-0/checkpoint-0").is_dir());
     }
     fixture.until_status("another history of the store is kept in diverged-1-0").await;
-    fixture.home.admin("audit");
+    fixture.home.admin("data-audit start");
     fixture.assert_replicated(service, zones[0]).await;
 }
 
@@ -91,7 +91,7 @@ async fn two_zones_of_a_clone_need_a_choice() {
     let mut fixture = Fixture::stopped("choice").await;
     let clone = tested_backup(&fixture, "choice-clone", true).await;
     let service = write_more(&mut fixture, false).await;
-    let running = fixture.home.run_admin("zone choose-history geneva --confirm");
+    let running = fixture.home.run_admin("zone choose-history geneva --apply");
     assert!(running.error.contains("another process uses it. Stop the gateway"), "{running:?}");
     service.stop().await;
     let restored = [zone("gland"), zone("lucerne")];
@@ -109,16 +109,16 @@ async fn two_zones_of_a_clone_need_a_choice() {
     fixture.assert_start_fails(&messages).await;
     assert!(fixture.home.admin("zone choose-history").contains("To keep it: cairn admin zone choose-history gland --data "));
     let dry_run = fixture.home.admin("zone choose-history geneva");
-    let refused = fixture.home.run_admin("zone choose-history geneva --confirm");
+    let refused = fixture.home.run_admin("zone choose-history geneva --apply");
     assert!(dry_run.contains("Nothing was changed. To proceed"), "{dry_run}");
     for text in [&dry_run, &refused.error] {
         assert!(text.contains("set aside has them: 1 version (1 B)") && text.contains("--accept-data-loss"), "{text}");
     }
-    let typo = fixture.home.run_admin("zone choose-history genvea --confirm");
+    let typo = fixture.home.run_admin("zone choose-history genvea --apply");
     assert!(typo.error.contains("The store has no zone genvea"), "{typo:?}");
     assert!(contents(&fixture.home.data()) == before, "something was changed before the choice");
 
-    assert!(fixture.home.admin("zone choose-history geneva --confirm --accept-data-loss").contains("Done."));
+    assert!(fixture.home.admin("zone choose-history geneva --apply --accept-data-loss").contains("Done."));
     let service = Service::start(&fixture.home).await;
     assert_rebuilt(fixture, service, &restored).await;
 }
@@ -132,10 +132,10 @@ async fn a_history_whose_master_key_is_lost_cannot_be_chosen() {
     write_more(&mut fixture, true).await.stop().await;
     restore(&fixture, &backup, &[zone("gland"), zone("lucerne")]);
     let before = contents(&fixture.home.data());
-    let output = fixture.home.run_admin("zone choose-history geneva --confirm");
+    let output = fixture.home.run_admin("zone choose-history geneva --apply");
     assert!(output.error.contains("cannot be reconstructed"), "{output:?}");
     assert!(contents(&fixture.home.data()) == before);
-    fixture.home.admin("zone choose-history gland --confirm --accept-data-loss");
+    fixture.home.admin("zone choose-history gland --apply --accept-data-loss");
     Service::start(&fixture.home).await.until_replicated([2, 1, 1]).await;
 }
 

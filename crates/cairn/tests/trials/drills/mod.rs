@@ -160,7 +160,7 @@ async fn the_scrub_finds_a_corrupt_inline_object() {
     let (fixture, service) = Fixture::new("rotten-unread").await;
     let gland = zone("gland");
     fixture.stop_and_corrupt_inline_object(service, gland).await;
-    let options = ["--scrub-rest-s", "1", "--scrub-mib-per-second", "1000", "--metrics-listen", "127.0.0.1:0"];
+    let options = ["--scrub-interval", "1s", "--scrub-rate", "1000MiB", "--metrics-listen", "127.0.0.1:0"];
     let service = Service::start_with(&fixture.home, &options).await;
     fixture.until_logged("replacing the zone's catalog with a copy from another zone zone=gland").await;
     WAIT.until("chunks are scrubbed again", async || service.metric("cairn_scrub_walks_total", &[]).await >= 2).await;

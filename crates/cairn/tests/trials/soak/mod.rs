@@ -195,7 +195,7 @@ async fn verify_everything(plan: &Plan, home: &TestDirectory, service: &Service,
         assert!(segments <= most, "{name}: {segments} bytes on the disk, and {most} are the most for {live} in use");
     }
 
-    let audit: Value = serde_json::from_str(&home.admin("audit --output json --settle-seconds 1")).unwrap();
+    let audit: Value = serde_json::from_str(&home.admin("data-audit start --output json --settle 1s")).unwrap();
     assert_eq!((&audit["whole"], &audit["findings"]), (&json!(true), &json!([])), "{audit:#}");
     assert_eq!(audit["objects"], json!({ "buckets": 2, "versions": objects, "bytes": bytes, "broken": 0 }), "{audit:#}");
     for zone in audit["zones"].as_array().unwrap() {
@@ -243,9 +243,9 @@ async fn resource_use_levels_off_and_the_data_is_intact() {
 async fn run(trial: &str, plan: &Plan) -> Vec<Sample> {
     let world = Arc::new(World::new(seed::of_run(trial)));
     let home = TestDirectory::new(trial);
-    let grace = plan.grace_s.to_string();
+    let grace = format!("{}s", plan.grace_s);
     // A small cache fills within minutes, so that any further growth shows.
-    let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-s", &grace, "--catalog-cache-mib", "32"];
+    let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-period", &grace, "--catalog-cache-size", "32MiB"];
     let service = Service::start_with(&home, &options).await;
     create_buckets(&service.root).await;
 
