@@ -113,6 +113,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Zone {{ $labels.zone }} has a SeaweedFS volume server whose writes may not be durable."}
+      - alert: CairnZoneWithoutTls
+        expr: max by (namespace, job, zone) (cairn_zone_awaits_tls{job="cairn"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "The SeaweedFS servers of zone {{ $labels.zone }} have no TLS until they are restarted."}
       - alert: CairnStandbyDown
         # In this rule and the next two, the average covers a member that keeps crashing, and the scrapes without a count. The
         # minimum ignores a gateway that is cut off from a member.
@@ -139,12 +144,12 @@ groups:
         expr: max by (namespace, job, database) (cairn_catalog_gate_blocked{job="cairn"}) == 1
         for: 2m
         labels: {severity: page}
-        annotations: {summary: "Writes fail: no PostgreSQL server can be approved as the primary. `cairn status` names the server that the store waits for."}
+        annotations: {summary: "The promotion gate approves no PostgreSQL server as the primary, so gateways that need it serve no writes. `cairn status` says why."}
       - alert: CairnPromotionGateOff
         expr: max by (namespace, job, database) (cairn_catalog_gate_protects{job="cairn"}) == 0
         for: 1h
         labels: {severity: warning}
-        annotations: {summary: "The promotion gate does not protect catalog database {{ $labels.database }}, so an election could lose writes."}
+        annotations: {summary: "The promotion gate does not protect catalog database {{ $labels.database }}. `cairn status` says why."}
       - alert: CairnPrimaryHeld
         expr: max by (namespace, job) (cairn_catalog_primary_held{job="cairn"}) == 1
         labels: {severity: page}

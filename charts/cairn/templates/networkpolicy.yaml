@@ -55,7 +55,7 @@ spec:
 {{- end }}
 {{- if include "cairn.hasSeaweedfs" $ }}
 ---
-# SeaweedFS does not authenticate its clients.
+# A server of an older chart authenticates no client until its restart.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

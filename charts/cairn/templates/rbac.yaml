@@ -21,6 +21,11 @@ rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   # Cleanup records for buckets whose namespace was deleted before the gateway could delete them.
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list, create, delete]}
+  {{- with include "cairn.tlsZones" . | fromJsonArray }}
+  # SeaweedFS's certificates, and the restart of a zone in which only some pods have them.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ range . }}{{ .secret }}, {{ end }}], verbs: [get, create, patch]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  {{- end }}
   {{- if include "cairn.hasDatabase" . }}
   # Early failover. RBAC cannot select the catalog's pods by label, and their names are not known in advance.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [update]}

@@ -36,8 +36,9 @@ spec:
     cairn/role: {{ $role }}
   ports:
     {{- $port := ternary 9333 8080 (eq $role "master") }}
-    - {name: http, port: {{ $port }}}
-    - {name: grpc, port: {{ add $port 10000 }}}
+    # With a name such as http, a service mesh would expect plain text.
+    - {name: tcp-http, port: {{ $port }}}
+    - {name: tcp-grpc, port: {{ add $port 10000 }}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -64,13 +65,14 @@ spec:
       containers:
         - name: {{ $role }}
           image: {{ include "cairn.imageReference" (dict "root" $root "image" $weed.image) }}
-          {{- if eq $role "master" }}
-          command: [weed]
-          {{- else }}
-          # The script appends -max, so that the volume slots leave room for vacuum.
-          command: [sh, -c, {{ $root.Files.Get "files/volume-slots.sh" | quote }}, volume-slots, /data, "{{ int64 $weed.volumeSizeLimitMB }}", weed]
+          {{- $command := list "sh" "-c" ($root.Files.Get "files/start-seaweedfs.sh") "start-seaweedfs" "/etc/cairn/tls" "/tmp" }}
+          {{- if eq $role "volume" }}
+          {{- /* This script appends -max, so that the volume slots leave room for vacuum. */}}
+          {{- $command = concat $command (list "sh" "-c" ($root.Files.Get "files/volume-slots.sh") "volume-slots" "/data" (int64 $weed.volumeSizeLimitMB | toString)) }}
           {{- end }}
+          command: {{ append $command "weed" | toJson }}
           args:
+            - -config_dir=/tmp
             - {{ $role }}
             - -ip=$(POD_NAME).{{ $domain }}
             - -ip.bind={{ $root.Values.gateway.listenAddress }}
@@ -92,18 +94,25 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: WEED_TLS_CERT_REFRESH_INTERVAL, value: 10s}
           ports:
             - {name: http, containerPort: {{ $port }}}
             - {name: grpc, containerPort: {{ add $port 10000 }}}
-          # The disruption budget counts ready pods, so a pod is ready only while its zone can serve. There is no liveness
-          # probe: a restart does not bring back a missing peer, and it would interrupt a server that is loading its volumes.
+          # Only a new CA restarts a server. A restart does not bring back a missing peer, and it would interrupt a server that is
+          # loading its volumes.
+          livenessProbe:
+            exec: {command: [cmp, /etc/cairn/tls/ca.crt, /tmp/ca.crt]}
+            periodSeconds: 10
+            timeoutSeconds: 60
+            failureThreshold: 3
+          # The disruption budget counts ready pods, so a pod is ready only while its zone can serve.
           readinessProbe:
             exec:
               command:
                 - sh
                 - -c
-                {{- $self := printf "http://%s:%d" (ternary "[::1]" "127.0.0.1" (eq $root.Values.gateway.listenAddress "[::]")) $port }}
-                {{- $get := "wget -q -Y off -T 3 -O -" }}
+                {{- $self := printf "https://localhost:%d" $port }}
+                {{- $get := "curl -fsS --noproxy '*' -m 3 --cacert /etc/cairn/tls/ca.crt --cert /etc/cairn/tls/server.pem" }}
                 {{- if eq $role "master" }}
                 # The master is the leader, and all volume servers have registered with it.
                 - >-
@@ -113,7 +122,7 @@ spec:
                 # /healthz alone returns 200 even while the master has no leader, so the master must also list this server.
                 - >-
                   {{ $get }} '{{ $self }}/healthz' &&
-                  {{ $get }} 'http://{{ $master }}/dir/status' | grep -qF "\"$POD_NAME.{{ $domain }}:{{ $port }}\""
+                  {{ $get }} 'https://{{ $master }}/dir/status' | grep -qF "\"$POD_NAME.{{ $domain }}:{{ $port }}\""
                 {{- end }}
             periodSeconds: 3
             timeoutSeconds: 7
@@ -125,8 +134,15 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: temporary, mountPath: /tmp}
+            - {name: certificates, mountPath: /etc/cairn/tls, readOnly: true}
       volumes:
         - {name: temporary, emptyDir: {}}
+        # By this volume, the operator tells the pods that have TLS from those of an older chart.
+        - name: certificates
+          secret:
+            secretName: {{ include "cairn.zoneSecret" (dict "root" $root "zone" $zone) }}
+            defaultMode: 0400
+            items: [{key: ca.crt, path: ca.crt}, {key: server.pem, path: server.pem}]
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     - metadata:

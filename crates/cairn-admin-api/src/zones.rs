@@ -206,6 +206,9 @@ pub struct Zone {
     /// Whether corruption was found in an embedded zone's copy of the catalog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_corrupt_catalog: bool,
+    /// Whether the zone's SeaweedFS servers speak plain text until their next restart. The zone is healthy meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_tls: bool,
     /// Whether the gateway sends writes to the zone.
     pub takes_writes: bool,
     /// Whether the gateway sends reads to the zone.

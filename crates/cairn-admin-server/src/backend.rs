@@ -245,6 +245,11 @@ impl Backend {
         }
     }
 
+    /// Whether a zone's SeaweedFS cluster has not changed over to TLS yet.
+    pub fn awaits_tls(&self, zone: ZoneIndex) -> bool {
+        matches!(&self.form, Mode::Clusters { states, .. } if states[zone.get()].awaits_tls())
+    }
+
     /// The zone's volume servers that are being drained.
     pub fn drains(&self, zone: ZoneIndex) -> Vec<api::Drain> {
         let Mode::Clusters { states, .. } = &self.form else { return Vec::new() };

@@ -29,6 +29,7 @@ use crate::provision::Tenants;
 use crate::reconcile;
 use crate::roles;
 use crate::secrets::{Endpoint, MANAGED_BY};
+use crate::zone_tls;
 
 /// Concurrent reconciles per watch. Each named namespace has its own watch.
 const CONCURRENCY: u16 = 16;
@@ -54,6 +55,8 @@ pub struct Settings {
     pub overlap: Duration,
     /// The name of the CloudNativePG Cluster, in the operator's namespace, for which the operator performs early failover.
     pub catalog: Option<String>,
+    /// The SeaweedFS clusters whose certificates the operator keeps, and the function that issues them.
+    pub seaweedfs: Option<(zone_tls::Clusters, zone_tls::Issue)>,
     /// The name of the Lease for leader election.
     pub lease: String,
     /// This replica's holder identity in the Lease.
@@ -78,6 +81,9 @@ pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output 
     let client = connect().await?;
     let failover = settings.catalog.map(|catalog| Failover::new(client.clone(), catalog, Arc::clone(&settings.metrics)));
     let _failover = failover.map(|failover| OwnedTask(spawn_essential("early failover", failover.run())));
+    let _zone_tls = settings.seaweedfs.map(|(clusters, issue)| {
+        OwnedTask(spawn_essential("TLS of the zones", zone_tls::run(client.clone(), clusters, issue, settings.identity.clone())))
+    });
     check_crd(&client, &settings.group).await?;
     let tenants = Tenants::of_cluster(&client, settings.cluster, &settings.group).await?;
     let mut election = Election::new(client.clone(), &settings.lease, settings.identity.clone());

@@ -1,6 +1,6 @@
 //! The Secrets whose values the Helm chart generates in the cluster (ADR 116).
 //!
-//! No value is ever overwritten. Every write is conditional on what was read, so several runs at once agree on one set of values.
+//! [`Generator::provide`] overwrites no value. Every write is conditional on what was read, so several runs at once agree on one set of values.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,11 @@ impl Generator {
     /// # Errors
     /// Fails if the API server is unreachable.
     pub async fn connect(metadata: Metadata, run_id: &str) -> Result<Self, OperatorError> {
-        Ok(Self { client: crate::client::connect().await?, metadata, manager: format!("cairn-{run_id}") })
+        Ok(Self::new(crate::client::connect().await?, metadata, run_id))
+    }
+
+    pub(crate) fn new(client: Client, metadata: Metadata, run_id: &str) -> Self {
+        Self { client, metadata, manager: format!("cairn-{run_id}") }
     }
 
     /// The namespace of the Secrets.
@@ -66,6 +70,15 @@ impl Generator {
     /// # Errors
     /// Fails if the API server refuses a request, or if the Secret is being deleted or has only a part of a group.
     pub async fn provide(&self, wanted: &Generated) -> Result<(), OperatorError> {
+        self.write(wanted, |found| missing_values(wanted, found).map(Some)).await
+    }
+
+    /// Writes the values that `changes` derives from the stored Secret, which is empty if there is none. `None` writes nothing.
+    pub(crate) async fn write(
+        &self,
+        wanted: &Generated,
+        changes: impl Fn(&Secret) -> Result<Option<BTreeMap<String, ByteString>>, OperatorError>,
+    ) -> Result<(), OperatorError> {
         let name = &wanted.name;
         let failed = |error: kube::Error| OperatorError(format!("cannot provide the Secret {name}: {error}"));
         let secrets: Api<Secret> = Api::default_namespaced(self.client.clone());
@@ -76,7 +89,7 @@ impl Generator {
             if found.metadata.deletion_timestamp.is_some() {
                 return Err(OperatorError(format!("the Secret {name} is being deleted. Try again when it is gone")));
             }
-            let data = missing_values(wanted, &found)?;
+            let Some(data) = changes(&found)? else { return Ok(()) };
             let keys: Vec<_> = data.keys().cloned().collect();
             let metadata = ObjectMeta {
                 name: Some(name.clone()),

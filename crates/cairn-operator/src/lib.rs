@@ -20,6 +20,7 @@
 //! [`cosi`] is the driver for Kubernetes' own bucket API. It shares `provision` and [`Gateway`] with the operator.
 //!
 //! [`generated`] writes the Helm chart's own Secrets, and [`preflight`] stops an unsafe installation or upgrade of the chart.
+//! [`zone_tls`] keeps the certificates of the chart's SeaweedFS.
 
 pub mod bucket;
 mod client;
@@ -45,6 +46,7 @@ mod roles;
 pub mod secrets;
 mod settings;
 pub mod status;
+pub mod zone_tls;
 
 pub use bucket::{ApiGroup, Bucket, GROUP, definition};
 pub use controller::{OperatorError, Settings, run};

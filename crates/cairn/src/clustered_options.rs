@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::Limits;
-use cairn_catalog::postgres::{ConnectionString, EtcdUser, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings};
+use cairn_catalog::postgres::{
+    ConnectionString, EtcdUser, Failover, Patroni, PatroniSettings, PostgresSettings, Replication, TlsSettings,
+};
 use cairn_config::file::{read_pem, read_secret_line};
 use cairn_config::tls;
 use cairn_engines::ServeError;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone, Database};
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_zone::seaweedfs::{Cluster, Settings, SigningKeys, Tls};
+use cairn_zone::seaweedfs::{Changeover, Cluster, Settings, SigningKeys, Tls};
 use tokio_rustls::rustls::pki_types::ServerName;
 use zeroize::Zeroizing;
 
-use crate::cli::{PostgresqlOptions, PostgresqlReplication, ServeOptions};
+use crate::cli::{PostgresqlFailover, PostgresqlOptions, PostgresqlReplication, ServeOptions};
 use crate::config::{ClusterSettings, DatabaseSettings, TlsFiles, ZoneSettings};
 
 /// The default distance between a SeaweedFS server's HTTP port and its gRPC port.
@@ -39,7 +41,7 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
         ServeError("a catalog on PostgreSQL needs three zones with SeaweedFS masters in the configuration file".to_owned())
     })?;
     let own_zone = options.own_zone.as_ref();
-    Ok(Some(ClusteredSettings {
+    let settings = ClusteredSettings {
         database: Database {
             postgres: options.cloudnativepg.apply(postgres(connection, &options.postgresql, own_zone)?, own_zone)?,
             takes_buckets: options.postgresql.new_buckets,
@@ -54,7 +56,12 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
         chunks: Settings::default(),
         probe_interval: PROBE_INTERVAL,
         is_backup_test: options.test_backup,
-    }))
+    };
+    for (number, database) in std::iter::once(&settings.database).chain(&settings.additional).enumerate() {
+        let which = if settings.additional.is_empty() { String::new() } else { format!("catalog database {number}: ") };
+        database.postgres.check_failover().map_err(|reason| ServeError(format!("{which}{reason}")))?;
+    }
+    Ok(Some(settings))
 }
 
 fn secret(purpose: &str, file: &Path) -> Result<Zeroizing<String>, ServeError> {
@@ -85,6 +92,7 @@ fn additional(
         password_file: own.password_file.or(first.password_file),
         ca: own.ca.or(first.ca),
         schema: own.schema.unwrap_or(first.schema),
+        failover: own.failover.unwrap_or(first.failover),
         patroni_etcd_ca: own.patroni_etcd_ca.or(first.patroni_etcd_ca),
         patroni_early_failover: first.patroni_early_failover && !patroni_etcd.is_empty(),
         patroni_etcd,
@@ -111,6 +119,10 @@ fn postgres(connection: &str, options: &PostgresqlOptions, own_zone: Option<&Zon
     settings.replication = match options.replication {
         PostgresqlReplication::Required => Replication::Required,
         PostgresqlReplication::Waived => Replication::Waived,
+    };
+    settings.failover = match options.failover {
+        PostgresqlFailover::Gated => Failover::Gated,
+        PostgresqlFailover::External => Failover::External,
     };
     if let Some(patroni) = patroni(options, own_zone)? {
         settings.witness = Some(Arc::new(patroni));
@@ -165,6 +177,7 @@ fn zone(zone: &ZoneSettings) -> Result<ClusteredZone, ServeError> {
         read_key_file,
         grpc_tls,
         https_tls,
+        plain_text_file,
     } = settings;
     let of_zone = |message: String| ServeError(format!("zone {}: {message}", zone.name));
     let addresses = masters.iter().map(|master| grpc_address(master)).collect::<Result<Vec<_>, _>>().map_err(of_zone)?;
@@ -179,6 +192,14 @@ fn zone(zone: &ZoneSettings) -> Result<ClusteredZone, ServeError> {
     cluster.keys = SigningKeys { write: key(write_key_file)?, read: key(read_key_file)? };
     cluster.grpc_tls = tls(grpc_tls).map_err(of_zone)?;
     cluster.http_tls = tls(https_tls).map_err(of_zone)?;
+    if let Some(file) = plain_text_file.clone() {
+        let (Some(grpc), Some(http)) = (&mut cluster.grpc_tls, &mut cluster.http_tls) else {
+            return Err(of_zone("plain_text_file is for a changeover to TLS: set grpc_ca and https_ca, or remove it".to_owned()));
+        };
+        let is_permitted = move || std::fs::read_to_string(&file).is_ok_and(|text| text.trim() == "true");
+        grpc.changeover = Some(Arc::new(Changeover::new(cluster.masters.clone(), is_permitted)));
+        http.changeover.clone_from(&grpc.changeover);
+    }
     Ok(ClusteredZone { name: zone.name.clone(), masters: masters.clone(), cluster })
 }
 
@@ -199,7 +220,7 @@ fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {
     let config = tls::client_config(Some(ca), certificate).map_err(|error| error.to_string())?;
     let server_name =
         name.as_ref().map(|name| ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is not a valid server name")));
-    Ok(Some(Tls { config: Arc::new(config), server_name: server_name.transpose()? }))
+    Ok(Some(Tls::new(config, server_name.transpose()?)))
 }
 
 fn ca_certificates(what: &str, file: &Path) -> Result<TlsSettings, ServeError> {

@@ -1,37 +1,44 @@
-//! `cairn serve`: wires the components together, and starts and stops them in order.
+//! `cairn serve`: builds the gateway in order, and stops it.
+//!
+//! The stages are [`configure`], [`listen`], [`open`], [`serve`] and [`stop`], and each returns what the later ones need. The admin
+//! API, the health checks and the metrics respond from [`listen`] on, because opening the store can take any time.
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_admin_server::{Admin, Endpoints, Listeners, PublicUrl};
+use cairn_admin_server::network::Settings as AdminApi;
+use cairn_admin_server::{Admin, AdminConfig, Endpoints, LinkIssuer, Listeners, Probes, PublicUrl, Services};
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
-use cairn_jobs::spawn_essential;
+use cairn_jobs::{Runner, spawn_essential};
 use cairn_maintenance::migration::{self, MigrationState};
-use cairn_s3::{Config, Limits, ProxyPort, S3Service, Server};
+use cairn_s3::observe::AccessLog;
+use cairn_s3::sts::Issuer;
+use cairn_s3::{Config, GatewayParts, Limits, ProxyPort, S3Service, Server};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
-use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::{Layout, StorageClassRecord};
+use cairn_types::{ZoneIndex, ZoneName};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use crate::admin::{load_target, network};
 use crate::banner::Banner;
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, DataDirectory};
-use crate::databases;
+use crate::databases::{self, OwnParts};
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
-use crate::listen::{bind, cannot_listen, listen};
+use crate::listen::{bind, cannot_listen};
 use crate::logging::{self, Log, LogFormat};
 use crate::manifests::startup::Startup;
-use crate::master_key;
+use crate::master_key::{self, KeyFile};
 use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::minio;
@@ -48,12 +55,67 @@ pub(crate) fn run(options: ServeOptions, manifests: Option<Startup>) -> Result<(
     }
     let runtime = budget.start_runtime();
     let runtime = runtime.map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(serve(options, manifests))
+    runtime.block_on(run_stages(options, manifests))
 }
 
-async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), ServeError> {
-    let environment = Environment::real();
+async fn run_stages(options: ServeOptions, manifests: Option<Startup>) -> Result<(), ServeError> {
     let hangups = crate::tls::hangups();
+    let (setup, Unopened { foundation, key_file, root }, admin_api) = configure(options).await?;
+    let (control, ports) = listen(&setup, &foundation, admin_api, manifests.is_some()).await?;
+    let engines = async {
+        let file = master_key::unwrap_or_wait(key_file.as_ref(), &control.admin).await?;
+        Box::pin(foundation.open_to_serve(&setup.environment, file, &setup.data)).await
+    };
+    let engines = match engines.await {
+        Ok(engines) => engines,
+        Err(error) => {
+            control.listeners.stop().await;
+            return Err(error);
+        }
+    };
+    let vault_check = Runner::default();
+    let opened = match Box::pin(open(&setup, &engines, root, ports.s3_address, manifests.as_ref(), &vault_check)).await {
+        Ok(opened) => opened,
+        Err(error) => {
+            control.listeners.stop().await;
+            engines.close().await;
+            return Err(error);
+        }
+    };
+    if !setup.certificates.is_empty() {
+        opened.services.first.store.jobs().start(crate::tls::reload_job(setup.certificates.clone(), hangups));
+    }
+    let clients = Box::pin(serve(&setup, &control, ports, opened, manifests)).await;
+    stop(&setup.options, clients, control, &vault_check, engines).await;
+    Ok(())
+}
+
+/// The checked configuration, and the locked data directory.
+struct Setup {
+    options: ServeOptions,
+    environment: Environment,
+    data: DataDirectory,
+    zones: [(ZoneName, String); ZONE_COUNT],
+    preference: [ZoneIndex; ZONE_COUNT],
+    placement: Option<Arc<PlacementCheck>>,
+    open_files_max: u64,
+    oidc_issuers: Vec<Arc<Issuer>>,
+    /// The certificates of the S3 endpoint and the console.
+    tls: Option<Arc<Certificates>>,
+    /// All certificates that the gateway reloads.
+    certificates: Vec<Arc<dyn Reloadable>>,
+}
+
+/// What opening the store consumes.
+struct Unopened {
+    foundation: Foundation,
+    key_file: Option<KeyFile>,
+    root: root_key::Configuration,
+}
+
+/// Checks the options, locks the data directory and reads the files that the options name.
+async fn configure(options: ServeOptions) -> Result<(Setup, Unopened, Option<AdminApi>), ServeError> {
+    let environment = Environment::real();
     let open_files_max = open_files::raise();
     let oidc_issuers = options.oidc.issuers().map_err(ServeError)?;
     let key_file = master_key::configured(&options)?;
@@ -68,160 +130,220 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     let preference = preference.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("own_zone"))))?;
     let tls = s3_certificates(&options)?;
     let (admin_api, admin_certificates) = network::settings(&options)?.unzip();
-    let listener = listen(options.listen, options.limits.backlog())
-        .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
-    let proxy_port = proxy_port(&options)?;
-    let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
+    certificates.extend(tls.iter().chain(&admin_certificates).map(|listener| listener.clone() as Arc<dyn Reloadable>));
     let root = root_key::Configuration::load(&data.path)?;
-    let admin = Admin::new(zones.clone(), load_target);
-    if let Some(root) = &root.key {
-        admin.set_root_key(root.credentials.clone());
-    }
-    admin.set_masters(foundation.masters());
-    admin.set_catalog_settings(foundation.catalog_settings());
     let placement = match &foundation {
         Foundation::Clusters(settings) => Some(Arc::new(PlacementCheck::new(settings, &options))),
         Foundation::Directories(..) => None,
     };
-    admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation, placement.clone()));
-    admin.set_log_check(logging::warning);
-    admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
-    certificates.extend(tls.iter().chain(&admin_certificates).map(|listener| listener.clone() as Arc<dyn Reloadable>));
-    let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
+    let setup =
+        Setup { options, environment, data, zones, preference, placement, open_files_max, oidc_issuers, tls, certificates };
+    Ok((setup, Unopened { foundation, key_file, root }, admin_api))
+}
+
+/// What responds to administrators and monitors, also while the store is not open.
+struct Control {
+    admin: Arc<Admin>,
+    listeners: Listeners,
+    metrics: Arc<Metrics>,
+    metrics_address: Option<SocketAddr>,
+    metrics_listener: Tasks,
+}
+
+/// The clients' ports. They are bound, so connections wait in the kernel's backlog.
+struct Ports {
+    s3: TcpListener,
+    s3_address: SocketAddr,
+    proxy: Option<ProxyPort>,
+    console: Option<crate::console::Bound>,
+}
+
+/// Listeners that stop together.
+#[derive(Default)]
+struct Tasks {
+    stop: watch::Sender<bool>,
+    running: Vec<JoinHandle<()>>,
+}
+
+impl Tasks {
+    async fn stop(self) {
+        self.stop.send_replace(true);
+        for running in self.running {
+            let _ = running.await;
+        }
+    }
+}
+
+/// Binds every address, and starts the admin API, the health checks and the metrics.
+async fn listen(
+    setup: &Setup,
+    foundation: &Foundation,
+    admin_api: Option<AdminApi>,
+    has_manifests: bool,
+) -> Result<(Control, Ports), ServeError> {
+    let options = &setup.options;
+    let s3 = crate::listen::listen(options.listen, options.limits.backlog())
+        .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
+    let proxy = proxy_port(options)?;
+    let metrics_port = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
     let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
-    let admin_listener = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
-    let console = crate::console::bind(&options).await?;
-    let console = console.map(|bound| bound.with_credentials_of(admin_api.as_ref()));
-    let telemetry = Telemetry::start(&admin, &certificates, metrics);
-    let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
-    let engines = async {
-        let file = master_key::unwrap_or_wait(key_file.as_ref(), &admin).await?;
-        Box::pin(foundation.open_to_serve(&environment, file, &data)).await
+    let admin_port = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
+    let console = crate::console::bind(options, admin_api.as_ref()).await?;
+    let admin = Admin::new(AdminConfig {
+        data: setup.data.path.clone(),
+        zone_locations: setup.zones.to_vec(),
+        masters: foundation.masters(),
+        catalog_settings: foundation.catalog_settings(),
+        oidc_issuers: setup.oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect(),
+        tokens: admin_api.as_ref().and_then(|api| api.tokens.clone()),
+        has_manifests,
+        load_target,
+        weak_points: crate::doctor::redundancy::weak_points(&setup.environment, foundation, setup.placement.clone()),
+        log_check: logging::warning,
+    });
+    let metrics = Metrics::new(admin.clone(), setup.certificates.clone());
+    let metrics_address = metrics_port.as_ref().and_then(|port| port.local_addr().ok());
+    let mut metrics_listener = Tasks::default();
+    let serving = metrics_port.map(|port| metrics.clone().run(port, metrics_listener.stop.subscribe()));
+    metrics_listener.running.extend(serving.map(|serving| spawn_essential("metrics listener", serving)));
+    let listeners = Listeners::start(&admin, health, admin_api.zip(admin_port)).map_err(ServeError)?;
+    let ports = Ports { s3_address: s3.local_addr().unwrap_or(options.listen), s3, proxy, console };
+    Ok((Control { admin, listeners, metrics, metrics_address, metrics_listener }, ports))
+}
+
+/// The open store, and what its start has to announce.
+struct Opened {
+    services: Services,
+    root: root_key::Applied,
+    lacks_key_backup: bool,
+}
+
+/// Starts the store and its services on open engines.
+async fn open(
+    setup: &Setup,
+    engines: &Engines,
+    root: root_key::Configuration,
+    s3_address: SocketAddr,
+    manifests: Option<&Startup>,
+    vault_check: &Runner,
+) -> Result<Opened, ServeError> {
+    let Setup { options, environment, .. } = setup;
+    check_migration_state(&*engines.catalog(), options.serve_migrated).await?;
+    let keys = engines.keys().await?;
+    let mut config = store_config(engines, setup.preference, options);
+    config.zones.names = setup.zones.each_ref().map(|(name, _)| name.to_string());
+    config.lifecycle.is_held = manifests.map_or_default(Startup::lifecycle_hold);
+    let store = open_store(environment, engines, &keys, &config, options.encrypt_new_store).await?;
+    let root = Box::pin(root.apply(environment, &store, &engines.catalog())).await?;
+    let own = OwnParts {
+        endpoints: endpoints(options, s3_address, setup.tls.is_some()),
+        root_key: root.key.as_ref().map(|key| key.credentials.clone()),
+        vault: master_key::monitor::start(&options.vault, engines.backend().file_keys, vault_check, &store),
     };
-    let engines = match engines.await {
-        Ok(engines) => engines,
-        Err(error) => {
-            administration.stop().await;
-            return Err(error);
-        }
-    };
-    let migration_check = check_migration_state(&*engines.catalog(), options.serve_migrated).await;
-    let opening = async {
-        migration_check?;
-        let keys = engines.keys().await?;
-        let mut config = store_config(&engines, preference, &options);
-        config.zones.names = zones.each_ref().map(|(name, _)| name.to_string());
-        config.lifecycle.is_held = manifests.as_ref().map_or_default(Startup::lifecycle_hold);
-        let store = open_store(&environment, &engines, &keys, &config, options.encrypt_new_store).await?;
-        let root = Box::pin(root.apply(&environment, &store, &engines.catalog())).await?;
-        let services = databases::start(&environment, &engines, &store, &keys, &config, &options, endpoints);
-        services.stores.follow().await;
-        let lacks_key_backup = encryption::prepare(&store, &engines).await?;
-        services.history.register().await;
-        if let Err(error) = store.start_sign_on_period(environment.clock.wall_time()).await {
-            tracing::warn!(%error, "cannot set the expiry of people's keys; the next sign-on or start sets it");
-        }
-        if options.deliver_changes && !options.test_backup {
-            services.imports.remotes().start_delivery(&options.region);
-        }
-        Ok((services, store, root, lacks_key_backup))
-    };
-    let (services, store, root, lacks_key_backup) = match opening.await {
-        Ok(open) => open,
-        Err(error) => {
-            administration.stop().await;
-            engines.close().await;
-            return Err(error);
-        }
-    };
-    // This start may have created the key.
-    if let Some(root) = &root.key {
-        admin.set_root_key(root.credentials.clone());
+    let services = databases::start(environment, engines, &store, &keys, &config, options, own);
+    services.stores.follow().await;
+    let lacks_key_backup = encryption::prepare(&store, engines).await?;
+    services.history.register().await;
+    if let Err(error) = store.start_sign_on_period(environment.clock.wall_time()).await {
+        tracing::warn!(%error, "cannot set the expiry of people's keys; the next sign-on or start sets it");
+    }
+    if options.deliver_changes && !options.test_backup {
+        services.imports.remotes().start_delivery(&options.region);
     }
     engines.serve(&store);
-    let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);
-    admin.set_creating_buckets(manifests.is_some());
-    let services = admin.opened(services);
-    let limits = s3_limits(&options, open_files_max);
-    let drain_max = limits.shutdown_timeout;
-    let config = Config {
-        region: options.region.clone(),
-        domains: options.domains.clone(),
-        website_domains: options.website_domains.clone(),
-        is_tls: tls.is_some(),
-        allows_sse_c_without_tls: options.allow_sse_c_without_tls,
-        trusted_proxies: options.trusted_proxies.clone(),
-        sees_only_proxies: sees_only_proxies(&options),
-        oidc_issuers,
-        default_object_ownership: services.default_object_ownership,
-        views: store.config().views.clone(),
-        limits,
+    Ok(Opened { services, root, lacks_key_backup })
+}
+
+/// Serves S3 and the console until a signal arrives. Returns their listeners, which still run.
+async fn serve(setup: &Setup, control: &Control, ports: Ports, opened: Opened, manifests: Option<Startup>) -> Tasks {
+    let Control { admin, metrics, .. } = control;
+    let Opened { services, root, lacks_key_backup } = opened;
+    let service = s3_service(setup, admin, &services);
+    let console_url = ports.console.as_ref().map(|bound| bound.url.clone());
+    let console = ports.console.map(|bound| bound.assemble(admin, &service, metrics.sign_ons(), setup.tls.clone()));
+    let links = console.as_ref().map(|(console, _)| Arc::downgrade(console) as Weak<dyn LinkIssuer>);
+    admin.open(services, &service, links, gateway_name(ports.s3_address));
+    metrics.serving(service.clone(), setup.placement.clone());
+    let mut clients = Tasks::default();
+    if let Some((console, port)) = console {
+        clients.running.push(spawn_essential("console listener", console.run(port, clients.stop.subscribe())));
+    }
+    let banner = Banner {
+        s3: ports.s3_address,
+        proxy_protocol: ports.proxy.as_ref().and_then(|port| port.listener.local_addr().ok()),
+        is_tls: setup.tls.is_some(),
+        region: &setup.options.region,
+        data: &setup.data.path,
+        zones: &setup.zones,
+        root: root.key.as_ref().filter(|_| root.works),
+        console: console_url.as_deref(),
+        health: control.listeners.health,
+        admin_api: control.listeners.network,
+        metrics: control.metrics_address,
     };
-    let service = S3Service::new(services.objects.clone(), config, environment.clock.clone(), &*environment.random);
-    let sink = Box::new(|line: String| logging::write(Log::Access, line.into()));
-    service.set_access_log(cairn_s3::observe::AccessLog::new(options.monitoring.access_log(), sink));
-    service.set_metering(services.metering.clone());
-    admin.set_s3(&service);
-    admin.start_tracing(gateway_name(listener.local_addr().unwrap_or(options.listen)));
-    service.set_health(cairn_admin_server::Probes::new(admin.clone()));
-    telemetry.metrics.serving(service.clone(), placement);
-    let (stop, stopped) = watch::channel(false);
-    let console = console.map(|bound| bound.start(&admin, &service, telemetry.metrics.sign_ons(), tls.clone(), stopped.clone()));
     let mut server = Server::new(service);
-    let is_tls = tls.is_some();
-    if let Some(tls) = tls {
+    if let Some(tls) = setup.tls.clone() {
         server = server.with_handshake(Arc::new(Tls(tls)));
     }
-    let proxy_protocol = proxy_port.as_ref().and_then(|port| port.listener.local_addr().ok());
-    if let Some(port) = proxy_port {
+    if let Some(port) = ports.proxy {
         server = server.with_proxy_protocol(port);
-    }
-    let address = listener.local_addr().unwrap_or(options.listen);
-    if !certificates.is_empty() {
-        store.jobs().start(crate::tls::reload_job(certificates, hangups));
     }
     // Install the signal handlers first: a supervisor may send SIGTERM as soon as it sees the banner.
     let stop_signal = wait_for_signal();
     if let Some(manifests) = manifests {
-        manifests.create_missing(admin.clone(), &data.path, stopped.clone()).await;
-        admin.set_creating_buckets(false);
+        manifests.create_missing(admin.clone(), &setup.data.path, clients.stop.subscribe()).await;
+        admin.created_buckets();
     }
-    let serving = spawn_essential("S3 listener", server.run(listener, stopped));
-    let log_format = options.monitoring.log_format;
-    let banner = Banner {
-        s3: address,
-        proxy_protocol,
-        is_tls,
-        region: &options.region,
-        data: &data.path,
-        zones: &zones,
-        root: root.key.as_ref().filter(|_| root.works),
-        console: console.as_ref().map(|(url, _)| url.as_str()),
-        health: administration.health,
-        admin_api: administration.network,
-        metrics: telemetry.address,
-    };
+    clients.running.push(spawn_essential("S3 listener", server.run(ports.s3, clients.stop.subscribe())));
+    let log_format = setup.options.monitoring.log_format;
     if lacks_key_backup {
         log_format.announce(encryption::BACKUP_WARNING);
     }
-    root.report(&admin, &data.path, log_format).await;
+    root.report(admin, &setup.data.path, log_format).await;
     banner.print(log_format);
     stop_signal.await;
-    admin.stopping();
+    clients
+}
+
+/// Stops each part after those that use it.
+async fn stop(options: &ServeOptions, clients: Tasks, control: Control, vault_check: &Runner, engines: Engines) {
+    let log_format = options.monitoring.log_format;
+    control.admin.stopping();
     delay_shutdown(options.limits.shutdown_delay, log_format).await;
     log_format.announce("Stopping: finishing the requests in progress and refusing new ones.");
-    stop.send_replace(true);
-    let _ = serving.await;
-    if let Some((_, running)) = console {
-        let _ = running.await;
-    }
-    telemetry.stop().await;
-    administration.stop().await;
+    clients.stop().await;
+    control.metrics_listener.stop().await;
+    control.listeners.stop().await;
     vault_check.abort();
-    services.stop(drain_max).await;
+    if let Ok(services) = control.admin.services() {
+        services.stop(options.limits.limits(Budget::of_process()).shutdown_timeout).await;
+    }
     engines.close().await;
     log_format.announce("Stopped. All acknowledged writes are durable.");
-    Ok(())
+}
+
+fn s3_service(setup: &Setup, admin: &Arc<Admin>, services: &Services) -> S3Service {
+    let Setup { options, environment, .. } = setup;
+    let config = Config {
+        region: options.region.clone(),
+        domains: options.domains.clone(),
+        website_domains: options.website_domains.clone(),
+        is_tls: setup.tls.is_some(),
+        allows_sse_c_without_tls: options.allow_sse_c_without_tls,
+        trusted_proxies: options.trusted_proxies.clone(),
+        sees_only_proxies: sees_only_proxies(options),
+        oidc_issuers: setup.oidc_issuers.clone(),
+        default_object_ownership: services.default_object_ownership,
+        views: services.first.store.config().views.clone(),
+        limits: s3_limits(options, setup.open_files_max),
+    };
+    let sink = Box::new(|line: String| logging::write(Log::Access, line.into()));
+    let parts = GatewayParts {
+        metering: Some(services.metering.clone()),
+        access_log: Some(AccessLog::new(options.monitoring.access_log(), sink)),
+        health: Some(Probes::new(admin.clone())),
+    };
+    S3Service::new(services.objects.clone(), config, environment.clock.clone(), &*environment.random, parts)
 }
 
 /// Loads the certificates of the S3 endpoint, if it has any.
@@ -329,7 +451,7 @@ fn sees_only_proxies(options: &ServeOptions) -> bool {
 
 fn proxy_port(options: &ServeOptions) -> Result<Option<ProxyPort>, ServeError> {
     let Some(address) = options.proxy_protocol_listen else { return Ok(None) };
-    let listener = listen(address, options.limits.backlog())
+    let listener = crate::listen::listen(address, options.limits.backlog())
         .map_err(|error| cannot_listen(address, options.sources.name("s3.proxy_protocol_listen"), &error))?;
     Ok(Some(ProxyPort { listener, from: options.proxy_protocol_from.clone() }))
 }
@@ -403,32 +525,6 @@ async fn open_store(
         encryption::enable_if_new(&store).await?;
     }
     Ok(store)
-}
-
-/// The metrics and their listener.
-struct Telemetry {
-    metrics: Arc<Metrics>,
-    address: Option<SocketAddr>,
-    stop: watch::Sender<bool>,
-    running: Option<tokio::task::JoinHandle<()>>,
-}
-
-impl Telemetry {
-    fn start(admin: &Arc<Admin>, certificates: &[Arc<dyn Reloadable>], listener: Option<TcpListener>) -> Self {
-        let stop = watch::Sender::new(false);
-        let metrics = Metrics::new(admin.clone(), certificates.to_vec());
-        let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-        let running =
-            listener.map(|listener| spawn_essential("metrics listener", metrics.clone().run(listener, stop.subscribe())));
-        Self { metrics, address, stop, running }
-    }
-
-    async fn stop(self) {
-        self.stop.send_replace(true);
-        if let Some(running) = self.running {
-            let _ = running.await;
-        }
-    }
 }
 
 /// Completes on SIGINT or SIGTERM. The handlers are installed by this call; before it, either signal kills the process.

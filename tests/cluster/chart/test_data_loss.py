@@ -1,10 +1,9 @@
 """No platform deletes or exposes the data that Helm would keep."""
 
 import pytest
-from rendering import ARGO_CD, RefusedError, Resource, catalog, example, render
+from rendering import ARGO_CD, Resource, catalog, example, render
 
 SYNC_OPTIONS = "argocd.argoproj.io/sync-options"
-COZYSTACK = "--api-versions=cozystack.io/v1alpha1"
 
 
 def annotated(resources: dict[str, Resource], name: str, option: str) -> set[str]:
@@ -52,8 +51,3 @@ def test_other_namespaces_read_the_metrics_only_if_they_are_named(peers: list[Re
     for name in ("cairn", "cairn-operator", "cairn-cosi"):
         (rule,) = (rule for rule in resources[f"NetworkPolicy/{name}"]["spec"]["ingress"] if {"port": "metrics"} in rule["ports"])
         assert rule.get("from") == (peers or [{"podSelector": {}}]), name
-
-
-def test_seaweedfs_is_refused_in_a_cozystack_tenant() -> None:
-    with pytest.raises(RefusedError, match="tenant-shop belongs to a Cozystack tenant"):
-        render(example("trial"), COZYSTACK, "--namespace=tenant-shop")

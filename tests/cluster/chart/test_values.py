@@ -133,19 +133,10 @@ def test_cozystack_admits_the_clients_of_the_api_server(plain: dict[str, Resourc
     assert catalog(plain)["inheritedMetadata"]["labels"][label] == "true"
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        pytest.param([example("directories"), COZYSTACK], id="embedded"),
-        pytest.param([example("existing"), COZYSTACK], id="external"),
-        pytest.param([example("trial"), COZYSTACK, "--is-upgrade"], id="upgrade"),
-        pytest.param([example("trial"), COZYSTACK, "--set=networkPolicy.acceptCozystackTenant=true"], id="accepted"),
-        pytest.param([example("trial"), COZYSTACK, "--namespace=storage"], id="dedicated"),
-        pytest.param([example("trial"), "--api-versions=apps.cozystack.io/v1alpha1"], id="own_crd"),
-    ],
-)
-def test_cozystack_is_not_refused_otherwise(options: list[str]) -> None:
-    assert "Service/cairn" in render("--namespace=tenant-shop", *options)
+def test_seaweedfs_installs_in_a_cozystack_tenant() -> None:
+    """It authenticates its clients, so the value that accepted the tenant's other pods has no effect."""
+    tenant = [example("trial"), COZYSTACK, "--namespace=tenant-shop"]
+    assert render(*tenant, "--set=networkPolicy.acceptCozystackTenant=true") == render(*tenant)
 
 
 @pytest.mark.parametrize("version", ["1.2.3+0123456789ab", f"1.2.3-{'a' * 50}+0123456789ab"], ids=["flux", "long"])

@@ -129,7 +129,8 @@ def seaweedfs() -> None:
     image = Image()
     image.add_busybox()
     image.add(program("weed"), "/usr/bin/weed")
-    # Debian builds BusyBox without `wget -T`, which the chart's probes use, and its shell prefers its own applets.
+    image.add(Path("/usr/bin/curl"))
+    # Debian builds BusyBox without `wget -T`, which the probes of older charts use, and its shell prefers its own applets.
     for path in ("/bin/sh", "/bin/wget"):
         del image.links[path]
         image.add(Path(path))

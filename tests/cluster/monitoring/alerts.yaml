@@ -49,6 +49,8 @@ tests:
         values: _x60 1+0x4 stale _x54 1+0x120
       - series: 'cairn_zone_slow_disk{job="cairn", zone="a", disk="flapping", operation="read"}'
         values: _x200 1+0x3 stale _x5 1+0x3 stale _x5 1+0x3 stale
+      - series: 'cairn_zone_awaits_tls{job="cairn", zone="a"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_quorum_missing_members{job="cairn", database="0", kind="postgresql"}'
@@ -213,6 +215,7 @@ tests:
           - {labels: '{alertname="CairnDiskSlowerThanPeers"}', value: 2}
           - {labels: '{alertname="CairnZoneReadOnly"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
+          - {labels: '{alertname="CairnZoneWithoutTls"}', value: 1}
           - {labels: '{alertname="CairnStandbyDown"}', value: 1}
           - {labels: '{alertname="CairnEtcdMemberDown"}', value: 1}
           - {labels: '{alertname="CairnGateWatcherDown"}', value: 1}

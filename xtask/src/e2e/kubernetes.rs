@@ -64,8 +64,7 @@ pub const CHART_TOOLS: &[&Tool] = &[
     &provision::MC,
     &provision::RESTIC,
     &provision::S3CMD,
-    &provision::SEAWEEDFS,
-    &provision::WGET,
+    &provision::SEAWEEDFS_LARGE_DISK,
 ];
 
 /// Runs the scenarios of access and of data loss.
@@ -111,7 +110,7 @@ pub fn chart(context: &mut Context<'_>) -> anyhow::Result<()> {
         platforms::scenarios(fixture, suite)?;
         backup::scenarios(fixture, suite)?;
         suite
-            .check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
+            .check("SeaweedFS has mutual TLS, and is ready only while it can serve", |suite| probes::scenario(fixture, suite))?;
         upgrade::scenarios(fixture, suite)
     })
 }

@@ -222,7 +222,7 @@ async fn zones_of(admin: &Admin, database: &Database) -> (Vec<api::Zone>, ZoneSe
     let mut zones = Vec::new();
     let mut full = space::full_zones(database);
     let usages = futures::future::join_all(ZoneIndex::ALL.map(|index| chunks(database, index))).await;
-    for ((index, (name, path)), usage) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).zip(usages) {
+    for ((index, (name, path)), usage) in ZoneIndex::ALL.into_iter().zip(&admin.config.zone_locations).zip(usages) {
         let (chunks, chunks_reason) = match usage {
             Ok(chunks) => (Some(chunks), None),
             Err(reason) => (None, Some(reason)),

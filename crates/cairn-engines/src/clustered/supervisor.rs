@@ -146,6 +146,11 @@ impl ClusterState {
         self.observation.read().zone.as_ref().map_or(0, |zone| zone.unsupported_servers().len())
     }
 
+    /// Whether the cluster has not changed over to TLS yet (ADR 124).
+    pub fn awaits_tls(&self) -> bool {
+        self.observation.read().zone.as_ref().is_some_and(SeaweedZone::awaits_tls)
+    }
+
     /// The zone's engine, while its cluster is open.
     pub fn zone(&self) -> Option<SeaweedZone> {
         self.observation.read().zone.clone()

@@ -15,10 +15,11 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsConnector, rustls};
 use tower_service::Service;
 
+use super::changeover::Changeover;
 use super::settings::Tls;
 
 /// Counts, per `host:port`, the requests without a response and the connections closed by the server. Such a server may have been
@@ -55,20 +56,16 @@ impl Failures {
 /// Opens connections.
 #[derive(Clone)]
 pub struct Connector {
-    tls: Option<(TlsConnector, Option<ServerName<'static>>)>,
+    tls: Option<Tls>,
+    protocol: &'static [u8],
     timeout: Duration,
     failures: Arc<Failures>,
 }
 
 impl Connector {
     /// Creates a connector. With TLS it offers `protocol` by ALPN.
-    pub fn new(tls: Option<&Tls>, protocol: &[u8], timeout: Duration, failures: Arc<Failures>) -> Self {
-        let tls = tls.map(|tls| {
-            let mut config = (*tls.config).clone();
-            config.alpn_protocols = vec![protocol.to_vec()];
-            (TlsConnector::from(Arc::new(config)), tls.server_name.clone())
-        });
-        Self { tls, timeout, failures }
+    pub fn new(tls: Option<&Tls>, protocol: &'static [u8], timeout: Duration, failures: Arc<Failures>) -> Self {
+        Self { tls: tls.cloned(), protocol, timeout, failures }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
@@ -77,27 +74,59 @@ impl Connector {
         // A URI puts an IPv6 address in brackets, but the resolver does not accept them.
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let address = uri.authority().map_or_default(ToString::to_string);
-        let connecting = async {
-            let tcp = TcpStream::connect((bare, port)).await?;
-            tcp.set_nodelay(true)?;
-            match self.tls {
-                None => Ok(Box::new(tcp) as Box<dyn Transport>),
-                Some((connector, name)) => {
-                    let name = match name {
-                        Some(name) => name,
-                        None => ServerName::try_from(bare.to_owned())
-                            .map_err(|_| invalid("the host is not a valid TLS server name"))?,
-                    };
-                    Ok(Box::new(connector.connect(name, tcp).await?) as Box<dyn Transport>)
-                }
-            }
-        };
-        let Ok(transport) = tokio::time::timeout(self.timeout, connecting).await else {
+        let Ok(opened) = tokio::time::timeout(self.timeout, self.open(bare, port, &address)).await else {
             self.failures.add_timeout();
             return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {:?}", self.timeout)));
         };
-        transport.map(|transport| TokioIo::new(Stream { transport, lost: Some((address, self.failures)) }))
+        let (transport, changeover) = opened?;
+        Ok(TokioIo::new(Stream { transport, changeover, address, failures: Some(self.failures) }))
     }
+
+    /// Also returns the changeover that has permitted a connection without TLS.
+    async fn open(&self, host: &str, port: u16, address: &str) -> io::Result<(Box<dyn Transport>, Option<Arc<Changeover>>)> {
+        let Some(tls) = &self.tls else { return Ok((Box::new(tcp(host, port).await?), None)) };
+        let name = match &tls.server_name {
+            Some(name) => name.clone(),
+            None => ServerName::try_from(host.to_owned()).map_err(|_| invalid("the host is not a valid TLS server name"))?,
+        };
+        let mut config = rustls::ClientConfig::clone(&(tls.config)());
+        config.alpn_protocols = vec![self.protocol.to_vec()];
+        match TlsConnector::from(Arc::new(config)).connect(name, tcp(host, port).await?).await {
+            Ok(stream) => {
+                if let Some(changeover) = &tls.changeover {
+                    changeover.connected(address, true);
+                }
+                Ok((Box::new(stream), None))
+            }
+            Err(error) if is_plain_text(&error) => {
+                let changeover = tls.changeover.clone().filter(|changeover| changeover.permits_plain_text(address));
+                let changeover = changeover.ok_or_else(plain_text_refused)?;
+                let stream = tcp(host, port).await?;
+                changeover.connected(address, false);
+                Ok((Box::new(stream), Some(changeover)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((host, port)).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Whether a handshake has failed because the response was not TLS.
+fn is_plain_text(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)))
+}
+
+fn plain_text_refused() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        "the server has no TLS, which this zone requires. Restart it with certificates",
+    )
 }
 
 fn invalid(why: &str) -> io::Error {
@@ -121,8 +150,21 @@ impl Service<Uri> for Connector {
 /// A connection that reports when the peer closes it.
 pub struct Stream {
     transport: Box<dyn Transport>,
-    /// The peer's address and the counter to report to. `None` once reported.
-    lost: Option<(String, Arc<Failures>)>,
+    /// Set if the connection lasts only as long as plain text is permitted.
+    changeover: Option<Arc<Changeover>>,
+    address: String,
+    /// The counter to report to. `None` once reported.
+    failures: Option<Arc<Failures>>,
+}
+
+impl Stream {
+    /// An impostor must not outlast the changeover by keeping its connection open.
+    fn for_writing(&mut self) -> io::Result<Pin<&mut Box<dyn Transport>>> {
+        if self.changeover.as_ref().is_some_and(|changeover| !changeover.permits_plain_text(&self.address)) {
+            return Err(plain_text_refused());
+        }
+        Ok(Pin::new(&mut self.transport))
+    }
 }
 
 /// A TCP or TLS stream.
@@ -147,8 +189,8 @@ impl AsyncRead for Stream {
             Poll::Ready(Err(_)) => true,
             Poll::Pending => false,
         };
-        if ended && let Some((address, failures)) = stream.lost.take() {
-            failures.add(&address);
+        if ended && let Some(failures) = stream.failures.take() {
+            failures.add(&stream.address);
         }
         polled
     }
@@ -156,7 +198,7 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().transport).poll_write(context, bytes)
+        self.get_mut().for_writing()?.poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -172,7 +214,7 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().transport).poll_write_vectored(context, buffers)
+        self.get_mut().for_writing()?.poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {

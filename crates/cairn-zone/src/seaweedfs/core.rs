@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::access::Access;
 use super::assignments::Assignments;
+use super::changeover::Changeover;
 use super::connect::Failures;
 use super::copy_states::Observed;
 use super::disks::Disks;
@@ -77,6 +78,7 @@ pub struct Core {
     pub unreadable_needles: AtomicU64,
     pub http: Arc<HttpClient>,
     pub grpc: Arc<GrpcClient>,
+    pub changeover: Option<Arc<Changeover>>,
     pub versions: Versions,
     pub unsupported: UnsupportedServers,
     pub volumes: Volumes,
@@ -130,6 +132,7 @@ impl Core {
             health: DiskHealth::new(settings.slow_after),
             continued_reads: ContinuedReads::default(),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
+            changeover: cluster.grpc_tls.as_ref().and_then(|tls| tls.changeover.clone()),
             versions: Versions::new(cluster.skip_index_sync),
             unsupported: UnsupportedServers::default(),
             scans: ZoneScans::default(),

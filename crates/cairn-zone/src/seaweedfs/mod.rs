@@ -14,6 +14,7 @@
 mod access;
 mod assignments;
 mod balancer;
+mod changeover;
 mod connect;
 mod copy_states;
 mod core;
@@ -67,6 +68,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 pub use self::core::collection;
 pub use access::Access;
+pub use changeover::Changeover;
 pub use drain::{Drain, DrainPlan};
 pub use inventory::{Evidence, RecordedVolume};
 pub use probe::ProbeResult;
@@ -194,6 +196,12 @@ impl SeaweedZone {
     #[must_use]
     pub fn unsupported_servers(&self) -> Vec<String> {
         self.core.unsupported.messages()
+    }
+
+    /// Whether the cluster has not changed over to TLS yet.
+    #[must_use]
+    pub fn awaits_tls(&self) -> bool {
+        self.core.changeover.as_ref().is_some_and(|changeover| changeover.is_pending())
     }
 
     /// Like [`Zone::write`], but passes each failed attempt's cause and message to `should_retry`, which can end the write.

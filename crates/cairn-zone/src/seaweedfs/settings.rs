@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use super::changeover::Changeover;
 use crate::disk_health::SLOW_AFTER;
 
 /// The configuration of one SeaweedFS cluster.
@@ -67,13 +68,30 @@ impl fmt::Debug for SigningKeys {
 }
 
 /// TLS settings for one of a cluster's protocols.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Tls {
-    /// The CA and the client certificate. The engine sets ALPN.
-    pub config: Arc<ClientConfig>,
+    /// Returns the CA and the client certificate for a new connection. The engine sets ALPN.
+    pub config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
     /// The name to verify in server certificates; `None` means the host of the address. SeaweedFS's own clients do not verify
     /// names, so certificates often carry one name for the whole cluster and none of its addresses.
     pub server_name: Option<ServerName<'static>>,
+    /// Set if the servers may still lack TLS. Both protocols share it.
+    pub changeover: Option<Arc<Changeover>>,
+}
+
+impl Tls {
+    /// Settings that never change, and permit no plain text.
+    #[must_use]
+    pub fn new(config: ClientConfig, server_name: Option<ServerName<'static>>) -> Self {
+        let config = Arc::new(config);
+        Self { config: Arc::new(move || config.clone()), server_name, changeover: None }
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Tls").field("server_name", &self.server_name).finish_non_exhaustive()
+    }
 }
 
 /// When volume indexes are synced. In older SeaweedFS versions, `fsync=true` syncs only the data file (trap 1). After power

@@ -370,9 +370,8 @@ async fn masters_and_volume_servers_are_reached_over_tls() {
     let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).expect("a certificate")];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("a key");
     let known = trusting().with_client_auth_cert(chain, key).expect("our certificate");
-    let tls = |config: ClientConfig, name: &'static str| {
-        Some(Tls { config: Arc::new(config), server_name: Some(ServerName::try_from(name).expect("a name")) })
-    };
+    let tls =
+        |config: ClientConfig, name: &'static str| Some(Tls::new(config, Some(ServerName::try_from(name).expect("a name"))));
     let cluster = |grpc_tls, http_tls| Cluster { grpc_tls, http_tls, ..Cluster::new(weed.masters()) };
 
     let both = cluster(tls(known.clone(), "seaweedfs"), tls(known.clone(), "seaweedfs"));

@@ -40,6 +40,8 @@ pub struct ClusterSettings {
     pub grpc_tls: TlsFiles,
     /// TLS for the volume servers' HTTP.
     pub https_tls: TlsFiles,
+    /// The file that says whether the servers may still lack TLS.
+    pub plain_text_file: Option<PathBuf>,
 }
 
 /// Client TLS settings for one protocol. Without a CA, TLS is off.
@@ -54,7 +56,7 @@ pub struct TlsFiles {
 }
 
 /// The keys of a zone. Those from `masters` on apply only to SeaweedFS zones.
-pub const KEYS: [&str; 17] = [
+pub const KEYS: [&str; 18] = [
     "name",
     "directory",
     "masters",
@@ -72,11 +74,22 @@ pub const KEYS: [&str; 17] = [
     "https_cert",
     "https_key",
     "https_name",
+    "plain_text_file",
 ];
 const SKIP_INDEX_SYNC: &str = "skip_index_sync";
 /// The keys whose values are paths.
-const PATHS: [&str; 9] =
-    ["directory", "write_key_file", "read_key_file", "grpc_ca", "grpc_cert", "grpc_key", "https_ca", "https_cert", "https_key"];
+const PATHS: [&str; 10] = [
+    "directory",
+    "write_key_file",
+    "read_key_file",
+    "grpc_ca",
+    "grpc_cert",
+    "grpc_key",
+    "https_ca",
+    "https_cert",
+    "https_key",
+    "plain_text_file",
+];
 const ADVICE: &str = "write three [[zones]] tables, each with a name, or none";
 
 /// Returns the zones in file order.
@@ -160,6 +173,7 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
     let mut file = |key| texts.remove(key).map(PathBuf::from);
     let write_key_file = file("write_key_file");
     let read_key_file = file("read_key_file");
+    let plain_text_file = file("plain_text_file");
     let grpc_tls = TlsFiles { ca: file("grpc_ca"), cert: file("grpc_cert"), key: file("grpc_key"), name: grpc_name };
     let https_tls = TlsFiles { ca: file("https_ca"), cert: file("https_cert"), key: file("https_key"), name: https_name };
     let mut text = |key| texts.remove(key).unwrap_or_default();
@@ -176,6 +190,7 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
         read_key_file,
         grpc_tls,
         https_tls,
+        plain_text_file,
     };
     Ok(ZoneSettings { name, directory: None, cluster: Some(cluster) })
 }

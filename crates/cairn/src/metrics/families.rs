@@ -124,6 +124,8 @@ families! {
     ZONE_UNANSWERED = "cairn_zone_unanswered_write_bytes" Gauge ["zone"] "Bytes of chunk writes in flight to the zone.";
     ZONE_SLOW_DISK = "cairn_zone_slow_disk" Gauge ["zone", "disk", "operation"]
         "1 for each volume server or local disk whose writes or reads are much slower than its peers'. Absent for the others.";
+    ZONE_AWAITS_TLS = "cairn_zone_awaits_tls" Gauge ["zone"]
+        "1 if the zone's SeaweedFS servers speak plain text until their next restart.";
     ZONE_UNSUPPORTED = "cairn_zone_unsupported_servers" Gauge ["zone"]
         "SeaweedFS volume servers of an unsupported kind that the zone uses or has refused.";
     ZONE_VOLUMES = "cairn_zone_unhealthy_volumes" Gauge ["zone", "state"]
@@ -165,9 +167,9 @@ families! {
     CATALOG_STANDBY_READS_DISABLED = "cairn_catalog_standby_reads_disabled" Gauge []
         "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
     CATALOG_GATE_PROTECTS = "cairn_catalog_gate_protects" Gauge ["database"]
-        "1 if the promotion gate protects a catalog database. Absent if that is unknown, or if the database cannot have the gate.";
+        "1 if the promotion gate protects a catalog database. Absent if that is unknown, or if its failover is external.";
     CATALOG_GATE_BLOCKED = "cairn_catalog_gate_blocked" Gauge ["database"]
-        "1 while the promotion gate can approve no server, or an election has lasted over 30 s. Absent without the gate.";
+        "1 while the promotion gate has no record or can approve no server, or an election has lasted over 30 s.";
     CATALOG_QUORUM_MISSING = "cairn_catalog_quorum_missing_members" Gauge ["database", "kind"]
         "Members that do not work, by kind: postgresql, etcd, or the promotion gate's watchers. Absent if unknown.";
     CATALOG_QUORUM_KNOWN = "cairn_catalog_quorum_known" Gauge ["database", "kind"]

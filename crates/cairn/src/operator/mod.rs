@@ -4,6 +4,7 @@ pub mod chart_check;
 pub mod chart_secrets;
 pub mod cosi;
 mod monitoring;
+mod zone_certificates;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use cairn_admin_client::endpoint::{CertificateFiles, Endpoint as AdminEndpoint, 
 use cairn_config::value::{choice, duration_in, listen_address};
 use cairn_engines::ServeError;
 use cairn_jobs::{OwnedTask, spawn_essential};
+use cairn_operator::zone_tls::{Clusters, Issue};
 use cairn_operator::{ApiGroup, Endpoint, Failpoint, Gateway, Metrics, OperatorError, Settings, definition};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -121,6 +123,10 @@ pub struct OperatorOptions {
     /// --cloudnativepg-early-failover.
     #[arg(long, env = "CAIRN_EARLY_FAILOVER_CLUSTER", value_name = "NAME", value_parser = catalog_name)]
     pub early_failover_cluster: Option<String>,
+    /// SeaweedFS clusters whose certificates the operator issues and renews; only the Helm chart sets this
+    #[arg(long, env = "CAIRN_CHART_SEAWEEDFS", value_name = "JSON")]
+    #[arg(value_parser = |text: &str| serde_json::from_str::<Clusters>(text))]
+    pub chart_seaweedfs: Option<Clusters>,
     /// Address for /healthz, /readyz and /metrics; off by default
     #[arg(long, env = "CAIRN_OPERATOR_LISTEN", value_name = "ADDR:PORT", value_parser = listen_address)]
     pub listen: Option<SocketAddr>,
@@ -220,6 +226,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         issuer: options.service_account_issuer,
         overlap: options.credentials_overlap,
         catalog: options.early_failover_cluster,
+        seaweedfs: options.chart_seaweedfs.map(|clusters| (clusters, zone_certificates::issue as Issue)),
         lease,
         identity: format!("{identity}-{suffix:016x}"),
         metrics: Arc::clone(&metrics),
