@@ -1,16 +1,17 @@
 //! The gateway's state, as the admin server sees it.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_admin_api::ConsoleLink;
 use cairn_catalog::postgres::PostgresSettings;
+use cairn_s3::S3Service;
 use cairn_types::ZoneName;
 use futures::future::BoxFuture;
 
-use crate::{
-    ApiError, ApiResult, Backups, KeyVault, LoadTarget, Services, TokenSource, admission, caller, locks, migration, trace,
-};
+use crate::trace::Tracer;
+use crate::{ApiError, ApiResult, Backups, LoadTarget, Services, TokenSource, admission, caller, locks, migration};
 
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
@@ -22,40 +23,52 @@ pub trait LinkIssuer: Send + Sync {
 /// Describes what would keep the store from surviving the loss of a zone, although all its servers work.
 pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, cairn_admin_api::WeakPoints> + Send + Sync>;
 
+/// What a gateway knows before its store is open.
+pub struct AdminConfig {
+    /// The data directory.
+    pub data: PathBuf,
+    /// Each zone's name and location, in index order.
+    pub zone_locations: Vec<(ZoneName, String)>,
+    /// The addresses of each zone's SeaweedFS masters, in the same order.
+    pub masters: Vec<Vec<String>>,
+    /// The settings of each PostgreSQL database. An embedded store has none.
+    pub catalog_settings: Vec<PostgresSettings>,
+    /// The OpenID Connect issuers that roles may name.
+    pub oidc_issuers: Vec<String>,
+    /// The tokens of the network listener.
+    pub tokens: Option<TokenSource>,
+    /// Whether the readiness check fails until [`Admin::created_buckets`].
+    pub has_manifests: bool,
+    /// Reads the configuration of a migration's target.
+    pub load_target: LoadTarget,
+    /// Checks the disks, or the replication and the placement.
+    pub weak_points: WeakPointCheck,
+    /// Describes a fault of the process's log.
+    pub log_check: fn() -> Option<String>,
+}
+
+/// What exists only once the store is open. The S3 service and the console hold the [`Admin`], so these references are weak.
+pub(crate) struct Opened {
+    services: Services,
+    /// Explains its access decisions.
+    pub s3: Weak<cairn_s3::http::shared::Shared>,
+    pub console: Option<Weak<dyn LinkIssuer>>,
+    pub tracer: Arc<Tracer>,
+}
+
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {
-    /// Each zone's name and location, in index order.
-    pub(crate) zone_locations: Vec<(ZoneName, String)>,
-    /// The addresses of each zone's SeaweedFS masters, in the same order.
-    pub(crate) masters: OnceLock<Vec<Vec<String>>>,
-    /// The settings of each PostgreSQL database, which are known before the store is open. An embedded store has none.
-    pub(crate) catalog_settings: OnceLock<Vec<PostgresSettings>>,
-    pub(crate) services: OnceLock<Services>,
-    /// The S3 service, which explains its access decisions. The reference is weak, because the service holds this `Admin` for its
-    /// health checks.
-    pub(crate) s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
+    pub(crate) config: AdminConfig,
+    opened: OnceLock<Opened>,
     pub(crate) stopping: AtomicBool,
     /// Set while the starting gateway creates the buckets of its manifests.
     pub(crate) is_creating_buckets: AtomicBool,
     /// Why the starting gateway is waiting for Vault, while it is.
-    pub(crate) vault_wait: parking_lot::Mutex<Option<String>>,
-    /// Set if Vault wraps a master key.
-    pub(crate) vault: OnceLock<Arc<dyn KeyVault>>,
+    vault_wait: parking_lot::Mutex<Option<String>>,
     /// The most recent migration since the gateway started.
     pub(crate) migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
-    pub(crate) load_target: LoadTarget,
     /// The backups of an embedded store.
     pub backups: Backups,
-    /// The OpenID Connect issuers that roles may name.
-    pub(crate) oidc_issuers: OnceLock<Vec<String>>,
-    /// Set if the gateway serves the console.
-    pub(crate) console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
-    /// The tokens of the network listener.
-    pub(crate) tokens: OnceLock<TokenSource>,
-    pub(crate) weak_points: OnceLock<WeakPointCheck>,
-    pub(crate) root_key: OnceLock<cairn_store::administration::Credentials>,
-    pub(crate) tracer: OnceLock<Arc<trace::Tracer>>,
-    pub(crate) log_check: OnceLock<fn() -> Option<String>>,
     /// Warnings about what the gateway's manifests declare but the gateway has not created.
     pub(crate) manifest_findings: parking_lot::Mutex<Vec<String>>,
     pub(crate) locks: locks::Locks,
@@ -64,67 +77,35 @@ pub struct Admin {
 
 impl Admin {
     /// Creates the state of a gateway that is starting.
-    pub fn new(zone_locations: impl IntoIterator<Item = (ZoneName, String)>, load_target: LoadTarget) -> Arc<Self> {
+    pub fn new(config: AdminConfig) -> Arc<Self> {
         Arc::new(Self {
-            zone_locations: zone_locations.into_iter().collect(),
-            masters: OnceLock::new(),
-            catalog_settings: OnceLock::new(),
-            services: OnceLock::new(),
-            s3: OnceLock::new(),
+            is_creating_buckets: AtomicBool::new(config.has_manifests),
+            config,
+            opened: OnceLock::new(),
             stopping: AtomicBool::new(false),
-            is_creating_buckets: AtomicBool::new(false),
             vault_wait: parking_lot::Mutex::default(),
-            vault: OnceLock::new(),
             migration: parking_lot::Mutex::default(),
-            log_check: OnceLock::new(),
+            backups: Backups::default(),
             manifest_findings: parking_lot::Mutex::default(),
             locks: locks::Locks::default(),
             admission: admission::Admission::default(),
-            load_target,
-            backups: Backups::default(),
-            oidc_issuers: OnceLock::new(),
-            console: OnceLock::new(),
-            tokens: OnceLock::new(),
-            weak_points: OnceLock::new(),
-            root_key: OnceLock::new(),
-            tracer: OnceLock::new(),
         })
     }
 
-    /// Sets the S3 service whose decisions `access explain` reports. Only the first call has an effect.
-    pub fn set_s3(&self, service: &cairn_s3::S3Service) {
-        self.s3.get_or_init(|| service.downgrade());
-    }
-
-    /// Sets the addresses of each zone's masters. Only the first call has an effect.
-    pub fn set_masters(&self, masters: Vec<Vec<String>>) {
-        let _ = self.masters.set(masters);
-    }
-
-    /// Sets how each PostgreSQL database is reached. Only the first call has an effect.
-    pub fn set_catalog_settings(&self, settings: Vec<PostgresSettings>) {
-        let _ = self.catalog_settings.set(settings);
-    }
-
-    /// Sets the check of the disks, or of the replication and the placement. Only the first call has an effect.
-    pub fn set_weak_points(&self, check: WeakPointCheck) {
-        let _ = self.weak_points.set(check);
-    }
-
-    /// Sets the function that describes a fault of the process's log. Only the first call has an effect.
-    pub fn set_log_check(&self, check: fn() -> Option<String>) {
-        let _ = self.log_check.set(check);
-    }
-
-    /// Sets the OpenID Connect issuers that the gateway trusts. Only the first call has an effect.
-    pub fn set_oidc_issuers(&self, issuers: Vec<String>) {
-        let _ = self.oidc_issuers.set(issuers);
-    }
-
-    /// A gateway whose store never opens, for tests of the HTTP layer.
-    #[cfg(test)]
-    pub(crate) fn unopened() -> Arc<Self> {
-        Self::new([], |_| Err("this gateway has no store".to_owned()))
+    /// A gateway whose store never opens, for tests of the listeners.
+    pub fn unopened() -> Arc<Self> {
+        Self::new(AdminConfig {
+            data: PathBuf::new(),
+            zone_locations: Vec::new(),
+            masters: Vec::new(),
+            catalog_settings: Vec::new(),
+            oidc_issuers: Vec::new(),
+            tokens: None,
+            has_manifests: false,
+            load_target: |_| Err("this gateway has no store".to_owned()),
+            weak_points: Box::new(|| Box::pin(std::future::pending())),
+            log_check: || None,
+        })
     }
 
     /// Records why the gateway is waiting for Vault, or that it no longer is.
@@ -137,14 +118,9 @@ impl Admin {
         self.vault_wait.lock().is_some()
     }
 
-    /// Sets the Vault that has unwrapped the master keys.
-    pub fn set_vault(&self, vault: Arc<dyn KeyVault>) {
-        let _ = self.vault.set(vault);
-    }
-
     /// Whether Vault still unwraps the master keys, if it wraps any. Does no I/O.
     pub fn vault_check(&self) -> Option<cairn_admin_api::VaultCheck> {
-        self.vault.get().map(|vault| vault.last_check())
+        self.services().ok()?.vault.as_ref().map(|vault| vault.last_check())
     }
 
     /// Why the store is not open yet.
@@ -155,16 +131,24 @@ impl Admin {
         }
     }
 
-    /// Records that the store is open, and starts the job that deletes tenants.
-    pub fn opened(self: &Arc<Self>, services: Services) -> &Services {
-        let services = self.services.get_or_init(|| services);
+    /// Records that the store is open, and starts the jobs that delete tenants and relay traces. `name` is the gateway's name in
+    /// traces.
+    pub fn open(
+        self: &Arc<Self>,
+        services: Services,
+        s3: &S3Service,
+        console: Option<Weak<dyn LinkIssuer>>,
+        name: String,
+    ) -> &Services {
+        let tracer = Tracer::start(&services, name);
+        let services = &self.opened.get_or_init(|| Opened { services, s3: s3.downgrade(), console, tracer }).services;
         services.directory.start(Arc::<Self>::downgrade(self));
         services
     }
 
-    /// Records whether the gateway is creating the buckets of its manifests, which fails the readiness check.
-    pub fn set_creating_buckets(&self, is_creating: bool) {
-        self.is_creating_buckets.store(is_creating, Ordering::Relaxed);
+    /// Records that the gateway has tried to create the buckets of its manifests.
+    pub fn created_buckets(&self) {
+        self.is_creating_buckets.store(false, Ordering::Relaxed);
     }
 
     /// Replaces the warnings about what the gateway has not created from its manifests.
@@ -179,6 +163,10 @@ impl Admin {
 
     /// Returns the services, or `Unavailable` while the store is being opened.
     pub fn services(&self) -> ApiResult<&Services> {
-        self.services.get().ok_or_else(|| ApiError::unavailable(self.starting()))
+        Ok(&self.opened()?.services)
+    }
+
+    pub(crate) fn opened(&self) -> ApiResult<&Opened> {
+        self.opened.get().ok_or_else(|| ApiError::unavailable(self.starting()))
     }
 }

@@ -1,7 +1,6 @@
 //! The state of the gateway's most recent backup.
 
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, BackupState};
@@ -17,8 +16,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backups of a gateway.
 #[derive(Default)]
 pub struct Backups {
-    /// The gateway's data directory.
-    pub(crate) data: OnceLock<PathBuf>,
     /// The running or most recent backup, and its directory.
     latest: Mutex<Option<(Arc<BackupRun>, String)>>,
 }

@@ -1,7 +1,7 @@
 //! What the web console needs from the admin server: its routes in process, on behalf of a viewer (K4).
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use axum::body::Body;
 use http::Request;
@@ -12,12 +12,7 @@ use crate::connections::HttpResponse;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
 pub use crate::views::stored_access;
 
-use crate::{Admin, Authority, LinkIssuer, router};
-
-/// Records that the gateway serves the console.
-pub fn register(admin: &Admin, issuer: Weak<dyn LinkIssuer>) {
-    admin.console.get_or_init(|| issuer);
-}
+use crate::{Admin, Authority, router};
 
 /// The owner of a session that the console has verified.
 #[derive(Debug, Clone)]

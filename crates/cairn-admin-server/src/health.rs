@@ -32,7 +32,7 @@ const STALL_MAX: Duration = Duration::from_secs(30);
 impl Admin {
     /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
     pub fn space_shortage(&self) -> Option<String> {
-        self.services.get()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
+        self.services().ok()?.databases().find_map(|database| space::shortage(self, database, space::full_zones(database)))
     }
 
     /// Succeeds if the gateway accepts writes, apart from a lack of space, and otherwise explains why not.
@@ -40,7 +40,7 @@ impl Admin {
         if self.stopping.load(Ordering::Relaxed) {
             return Err("the gateway is shutting down".to_owned());
         }
-        let services = self.services.get().ok_or_else(|| self.starting())?;
+        let services = self.services().map_err(|_| self.starting())?;
         if self.is_creating_buckets.load(Ordering::Relaxed) {
             return Err("the gateway is creating the buckets of its manifests".to_owned());
         }
@@ -65,7 +65,7 @@ impl Admin {
         if self.stopping.load(Ordering::Relaxed) {
             return false;
         }
-        let Some(Services { first: Database { backend, .. }, .. }) = self.services.get() else { return false };
+        let Ok(Services { first: Database { backend, .. }, .. }) = self.services() else { return false };
         (backend.reads_from_standbys() && backend.has_two_zones()) || backend.reads_from_read_only_disks()
     }
 }
@@ -130,7 +130,7 @@ pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
         return database.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
     }
     let mut reasons = Vec::new();
-    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
+    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.config.zone_locations) {
         let health = &status.zones[index.get()];
         let reason = match database.backend.phase(index) {
             _ if database.backend.is_read_only(index) => "read-only",
@@ -159,7 +159,7 @@ mod tests {
 
     #[tokio::test]
     async fn checks_do_not_wait_for_the_threads_that_serve_requests() {
-        let admin = Admin::new([], |_| Err(String::new()));
+        let admin = Admin::unopened();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stop = watch::Sender::new(false);
         let address = listener.local_addr().unwrap();

@@ -52,7 +52,7 @@ mod write_timeout;
 
 pub use cairn_store::directory::TenantNames;
 
-pub use self::admin::{Admin, LinkIssuer, WeakPointCheck};
+pub use self::admin::{Admin, AdminConfig, LinkIssuer, WeakPointCheck};
 pub use self::admission::Turn;
 pub use self::authority::Authority;
 pub use self::backend::{Backend, KeyVault, LoadTarget, MigrationTarget, Mode, TargetEngines};

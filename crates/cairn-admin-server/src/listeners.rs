@@ -1,7 +1,6 @@
 //! Starts and stops the listeners of the health checks and the admin API.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,12 +30,11 @@ impl Listeners {
     /// Starts the listeners. The caller must hold the lock of the data directory.
     pub fn start(
         admin: &Arc<Admin>,
-        data: &Path,
         health: Option<TcpListener>,
         network: Option<(network::Settings, TcpListener)>,
     ) -> Result<Self, String> {
         let stop = watch::Sender::new(false);
-        admin.backups.data.get_or_init(|| data.to_owned());
+        let data = &admin.config.data;
         let socket = socket::Listener::bind(data)
             .map_err(|error| format!("cannot create the admin socket {}: {error}", data.join(SOCKET_NAME).display()))?;
         let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };

@@ -1,21 +1,17 @@
 //! Reports how the store's root keys differ from this gateway's configuration.
 
 use cairn_admin_api::{RejectedRootKey, RootKeyRejection, RootKeys};
-use cairn_store::administration::{Credentials, RootKeyProblem};
+use cairn_store::administration::RootKeyProblem;
 
 use crate::error::ApiResult;
 use crate::{Admin, lookup};
 
 impl Admin {
-    /// Sets the configured root key, even if the store does not accept it. Only the first call has an effect.
-    pub fn set_root_key(&self, own: Credentials) {
-        self.root_key.get_or_init(|| own);
-    }
-
     /// Whether this gateway's root key works, and which earlier ones do.
     pub async fn root_keys(&self) -> ApiResult<RootKeys> {
-        let store = &self.services()?.first.store;
-        let Some(own) = self.root_key.get() else { return Ok(RootKeys::default()) };
+        let services = self.services()?;
+        let store = &services.first.store;
+        let Some(own) = &services.root_key else { return Ok(RootKeys::default()) };
         let now = lookup::wall_time();
         let mut replaced = store.earlier_root_keys(now).await?;
         replaced.retain(|id| *id != own.access_key_id);

@@ -6,10 +6,11 @@ use std::time::Duration;
 use cairn_catalog::AdminCatalog;
 use cairn_disk::Random;
 use cairn_store::Store;
+use cairn_store::administration::Credentials;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
 use cairn_store::directory::Directory;
 
-use crate::{ApiResult, Backend, Endpoints};
+use crate::{ApiResult, Backend, Endpoints, KeyVault};
 
 /// How long a stopping gateway tries to write its last server access logs.
 const LAST_LOGS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,6 +60,10 @@ pub struct Services {
     pub endpoints: Endpoints,
     /// The Object Ownership of new buckets.
     pub default_object_ownership: ObjectOwnership,
+    /// The configured or generated root key, even if the store does not accept it.
+    pub root_key: Option<Credentials>,
+    /// Set if Vault wraps a master key.
+    pub vault: Option<Arc<dyn KeyVault>>,
 }
 
 impl Services {

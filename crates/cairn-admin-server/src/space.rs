@@ -30,7 +30,7 @@ pub fn shortage(admin: &Admin, database: &Database, full: ZoneSet) -> Option<Str
         return None;
     }
     let names: Vec<_> =
-        full.iter().filter_map(|zone| admin.zone_locations.get(zone.get())).map(|(name, _)| name.as_str()).collect();
+        full.iter().filter_map(|zone| admin.config.zone_locations.get(zone.get())).map(|(name, _)| name.as_str()).collect();
     let cause = if is_reserved {
         format!("the last {} MiB of each disk are reserved for deletions", cairn_engines::embedded::DELETION_RESERVE_BYTES >> 20)
     } else {

@@ -45,7 +45,7 @@ pub(crate) async fn check(
     let demand = demand(operation);
     // The token file may have changed while the request waited for its turn.
     let has_changed = token != first_token;
-    let is_removed = token.is_none() && caller.token().is_some() && admin.tokens.get().is_some();
+    let is_removed = token.is_none() && caller.token().is_some() && admin.config.tokens.is_some();
     // The console must be able to revoke its temporary keys even after the token is gone.
     let is_console_revocation = caller.is_in_console() && demand == Demand::Revocation;
     if (has_changed || is_removed) && !is_console_revocation {
@@ -75,7 +75,7 @@ pub(crate) async fn token_hash(admin: &Admin, caller: &Caller) -> ApiResult<Opti
 impl Gateway for Admin {
     fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Result<Vec<[u8; 32]>, String>> {
         Box::pin(async move {
-            let Some(source) = self.tokens.get().cloned() else { return Ok(Vec::new()) };
+            let Some(source) = self.config.tokens.clone() else { return Ok(Vec::new()) };
             let tenant = tenant.to_owned();
             tokio::task::spawn_blocking(move || source.hashes_of_tenant(&tenant)).await.map_err(|error| error.to_string())?
         })
@@ -83,7 +83,7 @@ impl Gateway for Admin {
 }
 
 async fn tokens(admin: &Admin) -> ApiResult<Option<Tokens>> {
-    let Some(source) = admin.tokens.get().cloned() else { return Ok(None) };
+    let Some(source) = admin.config.tokens.clone() else { return Ok(None) };
     match tokio::task::spawn_blocking(move || source.load()).await {
         Ok(Ok(tokens)) => Ok(Some(tokens)),
         _ => Err(ApiError::unavailable("the gateway cannot read its token file. Nothing was changed.")),

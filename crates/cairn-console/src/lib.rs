@@ -60,18 +60,16 @@ pub struct Console {
 }
 
 impl Console {
-    /// Creates the console, and lets the admin API issue links to it.
+    /// Creates the console.
     pub fn new(settings: Settings) -> Arc<Self> {
-        let console = Arc::new(Self {
+        Arc::new(Self {
             settings,
             sessions: sessions::Sessions::default(),
             trust: trust::Trust::default(),
             attempts: Attempts::default(),
             traffic: admin::traffic::History::default(),
             repair: admin::safety::RepairTracker::default(),
-        });
-        cairn_admin_server::console::register(&console.settings.admin, Arc::<Self>::downgrade(&console));
-        console
+        })
     }
 
     /// The wall time in Unix seconds.

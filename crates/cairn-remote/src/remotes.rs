@@ -1,7 +1,7 @@
 //! Remotes: named outside services, which only an administrator can define.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,9 +13,8 @@ use cairn_store::api::{
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
 use cairn_store::metering::Metering;
 use cairn_store::{Databases, Store};
-use cairn_types::StoreFormat;
 use cairn_types::codec::Record as _;
-use cairn_types::records::{Kind, KindChange, OfStore, Registered, RemoteGrant, RemoteRecord, RemoteService};
+use cairn_types::records::{KindChange, OfStore, Registered, RemoteGrant, RemoteRecord, RemoteService};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -34,7 +33,8 @@ pub struct Remotes {
     pub(crate) databases: Databases,
     pub(crate) environment: Environment,
     network: Arc<dyn Network>,
-    pub(crate) metering: OnceLock<Arc<Metering>>,
+    /// Counts replication towards the usage and the byte limits of its bucket and tenant (M5). Only tests have none.
+    pub(crate) metering: Option<Arc<Metering>>,
     /// Each remote, with the encoded record that it was made from.
     clients: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
 }
@@ -116,24 +116,14 @@ impl Remotes {
         databases: Databases,
         environment: &Environment,
         network: Arc<dyn Network>,
+        metering: Option<Arc<Metering>>,
     ) -> Arc<Self> {
-        let remotes = Arc::new(Self {
-            objects,
-            databases,
-            environment: environment.clone(),
-            network,
-            metering: OnceLock::new(),
-            clients: Mutex::default(),
-        });
+        let remotes =
+            Arc::new(Self { objects, databases, environment: environment.clone(), network, metering, clients: Mutex::default() });
         for store in remotes.databases.all() {
             store.set_config_validator(Arc::<Self>::downgrade(&remotes));
         }
         remotes
-    }
-
-    /// Makes replication count towards the usage and the byte limits of its bucket and tenant (M5).
-    pub fn set_metering(&self, metering: Arc<Metering>) {
-        self.metering.get_or_init(|| metering);
     }
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
@@ -213,10 +203,7 @@ impl Remotes {
         let key = NewKey::generate(EncryptionMode::Store, WrappingKey::Managed(self.objects.key_service())).await?;
         let secret = key.seal_secret(secret.as_bytes(), &context(name, &service))?;
         let record = RemoteRecord { service, ca, secret, grants, backlog_max, omits_tags };
-        let mut change = KindChange::put(&record);
-        if omits_tags {
-            change.kind = Kind { name: "a remote without tags", since: StoreFormat::V4, ..change.kind };
-        }
+        let change = KindChange::put(&record);
         let request = ChangeStoreSetting { name: name.to_owned(), change, condition };
         if unless_conflict(self.objects.change_store_setting(author, request).await)?.is_none() {
             return Ok(None);

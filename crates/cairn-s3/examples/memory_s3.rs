@@ -4,7 +4,7 @@
 //! It uses the example access key from AWS's documentation, persists nothing and never frees deleted data.
 
 use cairn_disk::Environment;
-use cairn_s3::{Config, S3Service, Server};
+use cairn_s3::{Config, GatewayParts, S3Service, Server};
 use cairn_testkit::test_store::TestStore;
 use cairn_types::StoreFormat;
 use tokio::net::TcpListener;
@@ -18,7 +18,7 @@ fn main() -> std::io::Result<()> {
         let store = TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store;
         let config = Config { domains: arguments.collect(), ..Config::default() };
         let random = &*environment.random;
-        let service = S3Service::new(store, config, environment.clock.clone(), random);
+        let service = S3Service::new(store, config, environment.clock.clone(), random, GatewayParts::NONE);
         let listener = TcpListener::bind(&address).await?;
         println!("listening on http://{}", listener.local_addr()?);
         let (_stop, stopped) = watch::channel(false);

@@ -36,7 +36,7 @@ pub use http::client::{Client, TlsSession, TlsVersion, is_forwarding_header, par
 pub use http::health::{Health, Probe};
 pub use http::proxy_protocol::{ProxyPort, parse_balancer};
 pub use http::server::{Handshake, HandshakeResult, Protocol, Server, serve_connection, serve_http2_connection};
-pub use http::service::S3Service;
+pub use http::service::{GatewayParts, S3Service};
 pub use http::sources::{ConnectionCounts, HeldConnection, SourceAddress};
 pub use http::transport::Connection;
 pub use ipnet::IpNet;

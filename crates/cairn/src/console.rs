@@ -7,11 +7,8 @@ use cairn_admin_server::{Admin, ClientCas, PublicUrl, TokenSource, network};
 use cairn_console::sso::{SignOnCounts, SingleSignOn};
 use cairn_console::{Console, Settings};
 use cairn_engines::ServeError;
-use cairn_jobs::spawn_essential;
 use cairn_s3::{Handshake, S3Service};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::cli::{Listen, ServeOptions};
 use crate::tls::{Certificates, ConsoleTls};
@@ -19,7 +16,7 @@ use crate::tls::{Certificates, ConsoleTls};
 /// The console's listener, before the store is open.
 pub struct Bound {
     listener: TcpListener,
-    url: String,
+    pub url: String,
     sso: Option<SingleSignOn>,
     is_published_on_localhost: bool,
     tokens: Option<TokenSource>,
@@ -27,8 +24,9 @@ pub struct Bound {
 }
 
 /// Binds the console's address. Call it after the other listeners are bound, because one of them may be configured with the
-/// console's default port. The gateway then starts without the console.
-pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
+/// console's default port. The gateway then starts without the console. Administrators can have sessions with the
+/// credentials that `admin_api` accepts.
+pub async fn bind(options: &ServeOptions, admin_api: Option<&network::Settings>) -> Result<Option<Bound>, ServeError> {
     let sso = options.sso.load().map_err(ServeError)?;
     let Listen(Some(address)) = options.console.listen else { return Ok(None) };
     if options.console.url.is_some() && options.console.url == options.public_url {
@@ -56,26 +54,20 @@ pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
     }
     let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);
     let url = options.console.url.clone().unwrap_or_else(direct).origin();
-    Ok(Some(Bound { listener, url, sso, is_published_on_localhost, tokens: None, client_cas: None }))
+    let tokens = admin_api.and_then(|api| api.tokens.clone());
+    let client_cas = admin_api.and_then(|api| api.client_cas.clone());
+    Ok(Some(Bound { listener, url, sso, is_published_on_localhost, tokens, client_cas }))
 }
 
 impl Bound {
-    /// Lets administrators have sessions with the credentials that the admin API accepts.
-    pub fn with_credentials_of(self, admin_api: Option<&network::Settings>) -> Self {
-        let Some(settings) = admin_api else { return self };
-        Self { tokens: settings.tokens.clone(), client_cas: settings.client_cas.clone(), ..self }
-    }
-
-    /// Serves the console until `stop` is true. Returns its URL and its task.
-    pub fn start(
+    /// Creates the console. It serves once the caller runs it on the returned listener.
+    pub fn assemble(
         self,
         admin: &Arc<Admin>,
         s3: &S3Service,
         sign_ons: Arc<SignOnCounts>,
         tls: Option<Arc<Certificates>>,
-        stop: watch::Receiver<bool>,
-    ) -> (String, JoinHandle<()>) {
-        let tls = tls.map(|certificates| Arc::new(ConsoleTls(certificates)) as Arc<dyn Handshake>);
+    ) -> (Arc<Console>, TcpListener) {
         let console = Console::new(Settings {
             admin: admin.clone(),
             s3: s3.clone(),
@@ -83,10 +75,10 @@ impl Bound {
             client_cas: self.client_cas,
             sso: self.sso,
             sign_ons,
-            tls,
-            url: self.url.clone(),
+            tls: tls.map(|certificates| Arc::new(ConsoleTls(certificates)) as Arc<dyn Handshake>),
+            url: self.url,
             is_published_on_localhost: self.is_published_on_localhost,
         });
-        (self.url, spawn_essential("console listener", console.run(self.listener, stop)))
+        (console, self.listener)
     }
 }

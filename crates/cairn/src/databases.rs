@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use cairn_admin_server::{Backend, Database, Endpoints, Services};
+use cairn_admin_server::{Backend, Database, Endpoints, KeyVault, Services};
 use cairn_catalog::{AdminCatalog, Catalog};
 use cairn_disk::Environment;
 use cairn_maintenance::audit::Audits;
 use cairn_remote::{Imports, Remotes, TcpNetwork};
 use cairn_s3::server_log::{DeliveryConfig, ServerLogs};
+use cairn_store::administration::Credentials;
 use cairn_store::api::ObjectStore;
 use cairn_store::directory::Directory;
 use cairn_store::history::{History, HistoryConfig};
@@ -20,6 +21,13 @@ use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 use crate::cli::ServeOptions;
 use crate::foundation::Engines;
 
+/// The parts of [`Services`] that differ between the gateways of one store.
+pub struct OwnParts {
+    pub endpoints: Endpoints,
+    pub root_key: Option<Credentials>,
+    pub vault: Option<Arc<dyn KeyVault>>,
+}
+
 /// Starts the stores of the additional databases, and the services that span all databases. `config` is that of the first store.
 pub fn start(
     environment: &Environment,
@@ -28,7 +36,7 @@ pub fn start(
     keys: &KeyRing,
     config: &StoreConfig,
     options: &ServeOptions,
-    endpoints: Endpoints,
+    OwnParts { endpoints, root_key, vault }: OwnParts,
 ) -> Services {
     let additional = (1..).zip(engines.additional()).map(|(database, engines)| {
         let store = Store::start(StoreParts {
@@ -46,9 +54,8 @@ pub fn start(
     let history = History::start(&stores, environment.clock.clone(), limits);
     // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not know.
     let router: Arc<dyn ObjectStore> = if engines.catalog().is_shared() { shard(engines, &stores) } else { first.clone() };
-    let imports = Imports::start(Remotes::new(router, stores.clone(), environment, Arc::new(TcpNetwork)));
     let metering = Metering::start(&stores, environment.clock.clone());
-    imports.remotes().set_metering(metering.clone());
+    let imports = Imports::start(Remotes::new(router, stores.clone(), environment, Arc::new(TcpNetwork), Some(metering.clone())));
     let objects = imports.serving();
     let delivery = DeliveryConfig {
         objects: objects.clone(),
@@ -71,6 +78,8 @@ pub fn start(
         metering,
         history,
         endpoints,
+        root_key,
+        vault,
     }
 }
 

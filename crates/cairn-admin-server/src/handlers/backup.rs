@@ -55,8 +55,8 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
         let message = format!("a backup to {} is already running; see `cairn backup status`", running.directory);
         return Err(ApiError::new(FailureCode::Exists, message));
     }
-    let zones = admin.zone_locations.iter().map(|(_, location)| PathBuf::from(location));
-    let store_directories: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();
+    let zones = admin.config.zone_locations.iter().map(|(_, location)| PathBuf::from(location));
+    let store_directories: Vec<PathBuf> = std::iter::once(admin.config.data.clone()).chain(zones).collect();
     let environment = Environment::real();
     let mut run = BackupRun::new(environment.clone(), log.store(), path.clone());
     run.takes_over = request.take_over;

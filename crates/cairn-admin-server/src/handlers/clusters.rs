@@ -177,23 +177,11 @@ pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<u
     }
 }
 
-/// Records that a database was restored. This releases a held primary (P12), pauses garbage collection (P5), and then takes over
-/// the SeaweedFS clusters (P8).
+/// Records that a database was restored. This pauses garbage collection (P5), and then takes over the SeaweedFS clusters (P8).
 pub async fn restored(services: &Services, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
     let restored = database(services, request.database)?;
     if request.accept_unreconciled_names && request.database != Some(0) {
         return Err(ApiError::invalid("only the first database has the bucket names; use --database 0, or omit the option"));
-    }
-    if let Mode::Clusters { catalog, .. } = &restored.backend.form
-        && catalog.machine().accept_loss().await.map_err(failed)?
-    {
-        // The result is not needed. The query only waits until this gateway has a lease on the primary.
-        restored.catalog.generations().await.map_err(|_| {
-            ApiError::unavailable(
-                "the loss is accepted, but the PostgreSQL primary is not usable yet. It needs a standby, and Patroni must not be \
-                 paused. See `cairn admin catalog status`",
-            )
-        })?;
     }
     restored.catalog.note_restored().await.map_err(failed)?;
     if let Mode::Clusters { states, .. } = &restored.backend.form {
@@ -247,7 +235,7 @@ pub(super) const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
 pub(super) fn find<'a>(admin: &Admin, database: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
-    let mut zones = ZoneIndex::ALL.into_iter().zip(&admin.zone_locations);
+    let mut zones = ZoneIndex::ALL.into_iter().zip(&admin.config.zone_locations);
     let Some((zone, _)) = zones.find(|(_, (zone_name, _))| zone_name.as_str() == name) else {
         return Err(ApiError::not_found(format!("there is no zone {name:?}")));
     };
@@ -325,7 +313,7 @@ pub(super) async fn check_replacement(
             database.backend.phase(other) != ZonePhase::Serving || database.backend.has_unverified_volumes(other)
         };
         if losses.iter().any(is_doubtful) {
-            let (other, _) = &admin.zone_locations[other.get()];
+            let (other, _) = &admin.config.zone_locations[other.get()];
             return refused(&format!(
                 "zone {other} is not healthy, so Cairn cannot confirm that it has its copies. See `cairn admin zone status`, and \
                  wait until it is online and has no quarantined volume. If that is impossible, repeat with --accept-data-loss"

@@ -11,7 +11,7 @@ use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CreateConsoleLink(scope, _)| {
-        let issuer = context.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
+        let issuer = context.admin.opened()?.console.as_ref().and_then(Weak::upgrade).ok_or_else(|| {
             ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
         })?;
         // A link for a confined caller needs no tenant: the request always names the caller's own tenant, and the link stays

@@ -1,6 +1,6 @@
 //! Explains an access decision. The S3 service runs the checks of a real request (A1).
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use cairn_admin_api::{AccessExplanation, AccessQuery, endpoints};
 use cairn_policy::{Action, ResourceType, Session};
@@ -24,7 +24,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> ApiResult<AccessExplanation> {
     let services = admin.services()?;
-    let s3 = admin.s3.get().and_then(Weak::upgrade).ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
+    let s3 = admin.opened()?.s3.upgrade().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let action = action(&query)?;
     let bucket = query.bucket.as_deref().unwrap_or_default();
     if !bucket.is_empty()

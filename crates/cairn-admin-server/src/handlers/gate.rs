@@ -10,7 +10,7 @@ pub async fn all(admin: &Admin) -> Vec<PromotionGate> {
     if let Ok(services) = admin.services() {
         return services.databases().filter_map(of).collect();
     }
-    let reads: Vec<_> = admin.catalog_settings.get().into_iter().flatten().map(PostgresSettings::gate).collect();
+    let reads: Vec<_> = admin.config.catalog_settings.iter().map(PostgresSettings::gate).collect();
     futures::future::join_all(reads).await.into_iter().map(|state| view(Protection::of(state, None))).collect()
 }
 
@@ -41,7 +41,7 @@ pub fn view(protection: Protection) -> PromotionGate {
     let (state, reason) = match protection.coverage {
         Coverage::Protected => (PromotionGateState::Protected, None),
         Coverage::Unprotected(reason) => (PromotionGateState::Unprotected, Some(reason)),
-        Coverage::Unsupported(reason) => (PromotionGateState::Unavailable, Some(reason)),
+        Coverage::External(reason) => (PromotionGateState::Unavailable, Some(reason)),
         Coverage::Unknown(reason) => (PromotionGateState::Unknown, Some(reason)),
     };
     let (server, timeline) = protection.approved.map(|approved| (approved.server, approved.timeline)).unzip();

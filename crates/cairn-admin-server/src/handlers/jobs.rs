@@ -48,7 +48,7 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
     Job {
         name: status.name,
         database,
-        zone: status.zone.and_then(|zone| admin.zone_locations.get(zone)).map(|(name, _)| name.to_string()),
+        zone: status.zone.and_then(|zone| admin.config.zone_locations.get(zone)).map(|(name, _)| name.to_string()),
         state: match status.state {
             _ if is_standby => JobState::Standby,
             jobs::JobState::Idle => JobState::Idle,
@@ -66,7 +66,7 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
         last_error,
         last_error_age_seconds: age.map(|age| age.as_secs()),
         rate: status.rate.map(rate_view),
-        waiting: status.wait.map(|wait| match wait.zone.and_then(|zone| admin.zone_locations.get(zone)) {
+        waiting: status.wait.map(|wait| match wait.zone.and_then(|zone| admin.config.zone_locations.get(zone)) {
             Some((name, _)) => format!("zone {name}: {}", wait.reason),
             None => wait.reason,
         }),

@@ -25,9 +25,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn weak_points(admin: &Admin) -> ApiResult<api::WeakPoints> {
-    let check = admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
     let services = admin.services()?;
-    let (mut found, quorums) = tokio::join!(check(), Box::pin(super::quorums::all(services)));
+    let (mut found, quorums) = tokio::join!((admin.config.weak_points)(), Box::pin(super::quorums::all(services)));
     found.reasons.splice(..0, quorums.iter().filter_map(api::Quorum::finding));
     Ok(found)
 }

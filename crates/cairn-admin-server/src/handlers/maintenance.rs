@@ -21,8 +21,8 @@ async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
     };
     let mut reasons = of_data(&status, zone);
     let site = |(other, masters): (&Zone, &Vec<String>)| Site { stops: other.name == zone.name, masters: masters.clone() };
-    let sites: Vec<_> = status.zones.iter().zip(admin.masters.get().into_iter().flatten()).map(site).collect();
-    let databases = admin.catalog_settings.get().into_iter().flatten().enumerate();
+    let sites: Vec<_> = status.zones.iter().zip(&admin.config.masters).map(site).collect();
+    let databases = admin.config.catalog_settings.iter().enumerate();
     reasons.extend(databases.filter_map(|(number, settings)| of_settings(number, settings)));
     reasons.extend(status.quorums.iter().filter_map(|quorum| of_quorum(quorum, &sites)));
     Ok(StopVerdict { can_stop: reasons.is_empty(), reasons })

@@ -37,7 +37,7 @@ fn start(admin: &Admin, services: &Services, request: NewMigration) -> ApiResult
     if !configuration.is_absolute() {
         return Err(ApiError::invalid("the configuration path must be absolute, because the gateway reads the file"));
     }
-    let load = || (admin.load_target)(&configuration).map_err(ApiError::invalid);
+    let load = || (admin.config.load_target)(&configuration).map_err(ApiError::invalid);
     let target = load()?;
     // The migration opens the target a second time after the cutover, for the last log lines. Load that copy now, because by then
     // the file may be gone or describe another store.

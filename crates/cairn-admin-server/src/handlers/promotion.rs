@@ -13,7 +13,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 fn settings(admin: &Admin, number: Option<usize>) -> ApiResult<&PostgresSettings> {
-    let all = admin.catalog_settings.get().ok_or_else(|| ApiError::unavailable(admin.starting()))?;
+    let all = &admin.config.catalog_settings;
     if all.is_empty() {
         return Err(ApiError::invalid("this command is for a PostgreSQL catalog. An embedded store has no primary"));
     }
@@ -56,7 +56,7 @@ fn describe(assessment: &Assessment) -> Promotion {
         excluded: situation.record.as_ref().is_some_and(|record| record.excludes(name)),
     };
     Promotion {
-        gated: situation.record.is_some(),
+        gated: assessment.is_gated,
         servers: situation.servers.iter().map(candidate).collect(),
         primary: assessment.primary().map(str::to_owned),
         waits_for: situation.waits_for.clone(),

@@ -63,7 +63,7 @@ async fn list(services: &Services, filter: RoleFilter) -> ApiResult<List<Role>> 
 async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate::caller::Caller) -> ApiResult<Role> {
     let services = admin.services()?;
     let NewRole { name, tenant, account, description, managed_by, issuer, subjects, claims, grants, scope } = request;
-    let issuer = configured_issuer(admin.oidc_issuers.get().map_or(&[], Vec::as_slice), issuer.as_deref())?;
+    let issuer = configured_issuer(&admin.config.oidc_issuers, issuer.as_deref())?;
     let role = RoleRecord { name, issuer, subjects, claims: claims.into_iter().collect() };
     let grants = keys::named_grants(grants)?;
     let scope = keys::stored_scope(scope);

@@ -66,7 +66,7 @@ async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClas
         return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));
     }
     let mut small_zones = Vec::new();
-    for ((name, _), disks) in admin.zone_locations.iter().zip(store.disk_counts()) {
+    for ((name, _), disks) in admin.config.zone_locations.iter().zip(store.disk_counts()) {
         if is_coded && disks < DISKS_NEEDED {
             small_zones.push((name, disks));
         }

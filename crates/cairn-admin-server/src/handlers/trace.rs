@@ -7,7 +7,7 @@ use cairn_store::directory::selected_tenant;
 use cairn_types::TenantId;
 use tokio::time::timeout;
 
-use crate::error::{ApiError, ApiResult};
+use crate::error::ApiResult;
 use crate::lookup;
 use crate::request::RequestContext;
 use crate::routes::Routes;
@@ -19,7 +19,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePage> {
     let store = &context.services()?.first.store;
-    let tracer = context.admin.tracer.get().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
+    let tracer = &context.admin.opened()?.tracer;
     let tenant = selected_tenant(store, query.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let cursor = query.cursor.clone();
     let is_last = query.last;

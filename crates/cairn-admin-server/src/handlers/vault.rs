@@ -7,7 +7,7 @@ use crate::error::{ApiError, ApiResult};
 
 /// Checks Vault now, and fails if it rejects a key. Returns the reason if Vault is unavailable.
 pub async fn verify(admin: &Admin) -> ApiResult<Option<String>> {
-    let Some(vault) = admin.vault.get() else { return Ok(None) };
+    let Some(vault) = &admin.services()?.vault else { return Ok(None) };
     let check = vault.check().await;
     if check.state != VaultState::Rejected {
         return Ok(check.problem);
@@ -21,7 +21,7 @@ pub async fn verify(admin: &Admin) -> ApiResult<Option<String>> {
 }
 
 pub async fn rewrap(admin: &Admin, request: RewrapMasterKeys) -> ApiResult<ExportedMasterKeys> {
-    let vault = admin.vault.get().ok_or_else(|| {
+    let vault = admin.services()?.vault.as_ref().ok_or_else(|| {
         ApiError::invalid("Vault wraps none of this gateway's master keys. To move to Vault, see docs/how-to/vault.md.")
     })?;
     let keys = vault.rewrap(request).await.map_err(|reason| ApiError::invalid(format!("{reason}. Nothing was written.")))?;

@@ -24,7 +24,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             check("the server access logs", of_logs(services)),
             check("the keys of people", of_people(services))
         );
-        let own_log = context.admin.log_check.get().and_then(|check| check());
+        let own_log = (context.admin.config.log_check)();
         let manifests = context.admin.manifest_findings.lock().clone();
         Ok(Warnings { warnings: own_log.into_iter().chain(manifests).chain(quotas).chain(logs).chain(people).collect() })
     })

@@ -58,9 +58,6 @@ pub type CurrentTls = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpListener, mut stop: watch::Receiver<bool>) {
     let Settings { tls, tokens, client_cas } = settings;
     let takes_certificates = client_cas.is_some();
-    if let Some(tokens) = &tokens {
-        admin.tokens.get_or_init(|| tokens.clone());
-    }
     let server = Arc::new(Server {
         admin,
         tls,

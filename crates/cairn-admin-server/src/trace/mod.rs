@@ -28,7 +28,7 @@ pub(crate) use self::filter::TraceFilter;
 #[cfg(feature = "fuzz")]
 pub(crate) use self::reader::fuzz;
 use self::relay::{Relay, Traces};
-use crate::Admin;
+use crate::Services;
 
 /// How often a gateway looks for traces, and reports to them.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -95,6 +95,16 @@ impl Feed {
 impl Tracer {
     fn new(gateway: String, catalog: Option<AdminCatalog>, random: Arc<dyn Random>) -> Arc<Self> {
         Arc::new(Self { gateway, catalog, random, feeds: RwLock::default(), is_watched: AtomicBool::new(false) })
+    }
+
+    /// Lets traces see this gateway's requests, under this name.
+    pub(crate) fn start(services: &Services, gateway: String) -> Arc<Self> {
+        let first = &services.first;
+        let tracer = Self::new(gateway, first.catalog.is_shared().then(|| first.catalog.clone()), services.random.clone());
+        first.store.config().views.subscribe(&tracer);
+        let relayed = tracer.clone();
+        first.store.jobs().start(Registration::new("trace", INTERVAL, move |_| TraceJob(relayed.clone())).cancellable());
+        tracer
     }
 
     fn relay(&self) -> Option<Relay<'_>> {
@@ -196,20 +206,5 @@ impl Job for TraceJob {
             self.0.round().await?;
             Ok(false)
         })
-    }
-}
-
-impl Admin {
-    /// Lets traces see this gateway's requests, under this name. Call it once, after [`Admin::opened`].
-    pub fn start_tracing(&self, gateway: String) {
-        let Some(services) = self.services.get() else { return };
-        let catalog = services.first.catalog.is_shared().then(|| services.first.catalog.clone());
-        let tracer = Arc::clone(self.tracer.get_or_init(|| Tracer::new(gateway, catalog, Arc::clone(&services.random))));
-        services.first.store.config().views.subscribe(&tracer);
-        services
-            .first
-            .store
-            .jobs()
-            .start(Registration::new("trace", INTERVAL, move |_| TraceJob(Arc::clone(&tracer))).cancellable());
     }
 }

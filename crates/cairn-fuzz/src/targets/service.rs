@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_metrics::{Exposition, Family, Kind};
 use cairn_s3::observe::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat};
-use cairn_s3::{Config, Limits, S3Service, serve_connection, serve_http2_connection};
+use cairn_s3::{Config, GatewayParts, Limits, S3Service, serve_connection, serve_http2_connection};
 use cairn_store::api::ObjectStore;
 use cairn_testkit::exposition;
 use cairn_testkit::s3_client::http2;
@@ -82,11 +82,12 @@ impl Fixture {
         let sizes = Limits { part_bytes_min: 1, object_bytes_max: 1 << 20, put_bytes_max: 1 << 20, ..Limits::default() };
         let limits = Limits { digest_threads: Some(0), ..sizes };
         let config = Config { domains: vec!["s3.test".to_owned()], limits, ..Config::default() };
-        let service = S3Service::new(store, config, clock.clone(), &SimRandom::new(2));
         let lines = Lines::default();
         let sink = lines.clone();
         let log = AccessLogConfig { which: AccessLogFilter::All, form, ..AccessLogConfig::default() };
-        service.set_access_log(AccessLog::new(log, Box::new(move |line| sink.lock().push(line))));
+        let access_log = Some(AccessLog::new(log, Box::new(move |line| sink.lock().push(line))));
+        let parts = GatewayParts { access_log, ..GatewayParts::NONE };
+        let service = S3Service::new(store, config, clock.clone(), &SimRandom::new(2), parts);
         let client = S3Client {
             address: ([127, 0, 0, 1], 80).into(),
             host: "s3.test".to_owned(),

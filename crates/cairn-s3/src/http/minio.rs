@@ -46,7 +46,7 @@ impl Shared {
     /// gives no reason, because this listener may be public.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<S3Response> {
         let probe = Probe::of(parts)?;
-        let health = self.health.get()?;
+        let health = self.health.as_ref()?;
         let mut endpoint = Endpoint::in_own_domain(&self.config, parts);
         if endpoint.is_none() {
             endpoint = tokio::time::timeout(DOMAIN_LOOKUP_TIMEOUT, self.custom_endpoint(parts)).await.ok().and_then(Result::ok);

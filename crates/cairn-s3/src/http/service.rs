@@ -49,13 +49,37 @@ use crate::sts;
 #[derive(Clone)]
 pub struct S3Service(Arc<Shared>);
 
+/// What a gateway adds to the S3 protocol.
+pub struct GatewayParts {
+    /// The usage history, and the tenants' rate limits, quotas and suspensions.
+    pub metering: Option<Arc<Metering>>,
+    /// The access log.
+    pub access_log: Option<AccessLog>,
+    /// Evaluates the probes of MinIO's health paths.
+    pub health: Option<Arc<dyn Health>>,
+}
+
+impl GatewayParts {
+    /// For tests. Such a service enforces no tenant's limits.
+    pub const NONE: Self = Self { metering: None, access_log: None, health: None };
+}
+
 /// Unauthenticated POST Object uploads get this fraction (1/n) of the request limits.
 const UNAUTHENTICATED_FORMS_SHARE: usize = 8;
 
 impl S3Service {
     /// Creates the service.
     #[must_use]
-    pub fn new(store: Arc<dyn ObjectStore>, config: Config, clock: Arc<dyn Clock>, random: &dyn Random) -> Self {
+    pub fn new(
+        store: Arc<dyn ObjectStore>,
+        config: Config,
+        clock: Arc<dyn Clock>,
+        random: &dyn Random,
+        parts: GatewayParts,
+    ) -> Self {
+        if let Some(log) = parts.access_log {
+            config.views.subscribe(&Arc::new(log));
+        }
         Self(Arc::new(Shared {
             store,
             clock,
@@ -81,8 +105,8 @@ impl S3Service {
                 wait_max: config.limits.request_wait_max,
             }),
             metrics: RequestMetrics::new(config.limits.counted_buckets_max),
-            metering: OnceLock::new(),
-            health: OnceLock::new(),
+            metering: parts.metering,
+            health: parts.health,
             warned_at: Mutex::default(),
             denials: DenialLimiter::default(),
             config,
@@ -105,21 +129,6 @@ impl S3Service {
     #[must_use]
     pub fn metrics(&self) -> &RequestMetrics {
         &self.0.metrics
-    }
-
-    /// Enables the access log.
-    pub fn set_access_log(&self, log: AccessLog) {
-        self.0.config.views.subscribe(&Arc::new(log));
-    }
-
-    /// Enables the usage history, rate limits and the quotas of tenants. Only the first call has an effect.
-    pub fn set_metering(&self, metering: Arc<Metering>) {
-        let _ = self.0.metering.set(metering);
-    }
-
-    /// Enables MinIO's health paths. Only the first call has an effect.
-    pub fn set_health(&self, health: Arc<dyn Health>) {
-        let _ = self.0.health.set(health);
     }
 
     /// Returns the number of running requests.

@@ -1,6 +1,6 @@
 //! The state that all requests share.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_digest::DigestThreads;
@@ -32,8 +32,8 @@ pub struct Shared {
     pub default_tenant: TenantId,
     /// The request metrics.
     pub metrics: RequestMetrics,
-    pub(crate) metering: OnceLock<Arc<Metering>>,
-    pub(super) health: OnceLock<Arc<dyn Health>>,
+    pub(crate) metering: Option<Arc<Metering>>,
+    pub(super) health: Option<Arc<dyn Health>>,
     pub(super) authenticator: Authenticator,
     pub(crate) request_ids: RequestIds,
     pub(super) admission: Arc<Admission>,
@@ -78,7 +78,7 @@ impl Shared {
 
     /// Refuses a request that the tenant's suspension covers (M4).
     pub(crate) async fn check_suspension(&self, tenant: TenantId, is_change: bool) -> S3Result<()> {
-        let Some(metering) = self.metering.get() else { return Ok(()) };
+        let Some(metering) = &self.metering else { return Ok(()) };
         Ok(metering.check_suspension(tenant, is_change).await?)
     }
 

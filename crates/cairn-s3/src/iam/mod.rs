@@ -77,7 +77,7 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
         authorize(incoming, &call, action)?;
         let author = incoming.permit.author_or_init(|party| {
             let submitter = Submitter::new(party, incoming.shared.config.limits.request_wait_max, None);
-            Author::client("IAM", incoming.info.key.clone(), submitter, incoming.shared.metering.get().cloned())
+            Author::client("IAM", incoming.info.key.clone(), submitter, incoming.shared.metering.clone())
         });
         call.execute(author, action).await
     };

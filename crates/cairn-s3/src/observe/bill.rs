@@ -65,7 +65,7 @@ impl Bill {
         bucket: Option<&Bucket>,
         is_anonymous: bool,
     ) -> S3Result<Option<Throttle>> {
-        let Some(metering) = shared.metering.get() else { return Ok(None) };
+        let Some(metering) = &shared.metering else { return Ok(None) };
         let throttle = metering.throttle(tenant, bucket, is_anonymous).await?;
         self.is_refused = !throttle.admit_request();
         if self.is_refused { Err(S3Error::new(&code::SLOW_DOWN)) } else { Ok(Some(throttle)) }
@@ -82,7 +82,7 @@ impl Bill {
         if !is_billed(status) && !self.has_error_document {
             return None;
         }
-        let meter = shared.metering.get()?.meter(bucket);
+        let meter = shared.metering.as_ref()?.meter(bucket);
         if is_billed(status) {
             meter.count_request(kind, received);
         }

@@ -232,7 +232,7 @@ async fn check_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
     Encryption::of_write(call, bucket).await?;
     // The object's size is unknown, so the quota check assumes one byte of data.
     let smallest = Addition { data: Some(1), metadata: row_bytes(&request.key, &request.metadata, &request.tags) };
-    if let Some(metering) = call.shared.metering.get()
+    if let Some(metering) = &call.shared.metering
         && !metering.has_room(bucket, smallest).await?
     {
         return Err(StoreError::QuotaExceeded.into());

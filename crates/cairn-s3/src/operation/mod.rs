@@ -241,7 +241,7 @@ impl<'a> S3Call<'a> {
                 })
             });
             let submitter = Submitter::new(party, self.limits().request_wait_max, requester);
-            Author::client(operation, key, submitter, self.shared.metering.get().cloned())
+            Author::client(operation, key, submitter, self.shared.metering.clone())
         })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_catalog::InMemoryCatalog;
 use cairn_disk::Environment;
-use cairn_s3::{Config, Handshake, HandshakeResult, Limits, Protocol, S3Service, Server};
+use cairn_s3::{Config, GatewayParts, Handshake, HandshakeResult, Limits, Protocol, S3Service, Server};
 use cairn_store::Store;
 use cairn_store::api::{Author, Bucket, Grant, ObjectStore as _};
 use cairn_store::test_support::Unchecked as _;
@@ -86,7 +86,7 @@ impl Fixture {
         let region = config.region.clone();
         let TestStore { store, catalog } =
             TestStore::with_root(environment.clock.clone(), environment.random.clone(), format).await;
-        let service = S3Service::new(store.clone(), config, environment.clock.clone(), &*environment.random);
+        let service = S3Service::new(store.clone(), config, environment.clock.clone(), &*environment.random, GatewayParts::NONE);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = watch::channel(false);

@@ -16,7 +16,8 @@ async fn logged(config: AccessLogConfig) -> (Fixture, Lines) {
     let fixture = Fixture::start().await;
     let lines = Lines::default();
     let taken = lines.clone();
-    fixture.service.set_access_log(AccessLog::new(config, Box::new(move |line| taken.lock().push(line))));
+    let log = AccessLog::new(config, Box::new(move |line| taken.lock().push(line)));
+    fixture.service.shared().config.views.subscribe(&Arc::new(log));
     (fixture, lines)
 }
 

@@ -1,7 +1,7 @@
 //! Response details that clients depend on, as observed from AWS.
 
 use crate::common::{Fixture, ROOT, bucket, object, refused, small_limits};
-use cairn_s3::{Config, Limits, S3Service, serve_connection};
+use cairn_s3::{Config, GatewayParts, Limits, S3Service, serve_connection};
 use cairn_testkit::s3_client::{Checksum, S3Request, read_response};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 
@@ -173,7 +173,7 @@ async fn slow_down_response_does_not_echo_the_request() {
     let environment = cairn_disk::Environment::real();
     let store = Fixture::start().await.store.clone();
     let config = Config { limits, ..Config::default() };
-    let service = S3Service::new(store, config, environment.clock, &*environment.random);
+    let service = S3Service::new(store, config, environment.clock, &*environment.random, GatewayParts::NONE);
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     tokio::spawn(serve_connection(far, None, service, stopped));

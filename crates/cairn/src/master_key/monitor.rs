@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::{ExportedMasterKey, RewrapMasterKeys, Secret, VaultCheck, VaultState};
-use cairn_admin_server::{Admin, KeyVault};
+use cairn_admin_server::KeyVault;
 use cairn_engines::master_key::FileKeys;
 use cairn_jobs::{Job, Registration, Round, Runner};
 use cairn_store::Store;
@@ -35,17 +35,17 @@ struct LastCheck {
     problem: Option<Problem>,
 }
 
-/// Starts the job `vault-check` if a key is wrapped. The caller stops the runner.
-pub fn start(options: &VaultOptions, keys: FileKeys, admin: &Admin, store: &Store) -> Runner {
-    let jobs = Runner::default();
-    if keys.has_wrapped() {
-        let last = parking_lot::Mutex::new(LastCheck { at: Instant::now(), problem: None });
-        let monitor = Arc::new(Monitor { options: options.clone(), keys, token: tokio::sync::Mutex::default(), last });
-        admin.set_vault(monitor.clone());
-        jobs.start(Registration::new("vault-check", CHECK_INTERVAL, move |_| Check(monitor.clone())).cancellable());
-        store.jobs().attach(&jobs);
+/// Starts the job `vault-check` on `jobs` if a key is wrapped.
+pub fn start(options: &VaultOptions, keys: FileKeys, jobs: &Runner, store: &Store) -> Option<Arc<dyn KeyVault>> {
+    if !keys.has_wrapped() {
+        return None;
     }
-    jobs
+    let last = parking_lot::Mutex::new(LastCheck { at: Instant::now(), problem: None });
+    let monitor = Arc::new(Monitor { options: options.clone(), keys, token: tokio::sync::Mutex::default(), last });
+    let checked = monitor.clone();
+    jobs.start(Registration::new("vault-check", CHECK_INTERVAL, move |_| Check(checked.clone())).cancellable());
+    store.jobs().attach(jobs);
+    Some(monitor)
 }
 
 struct Check(Arc<Monitor>);

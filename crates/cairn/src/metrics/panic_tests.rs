@@ -140,7 +140,7 @@ async fn an_audit_that_panics_fails_with_the_cause_and_raises_the_alert() {
 async fn a_delivery_worker_that_panics_restarts_with_backoff_and_raises_the_alert() {
     // Only workers read the changes of a queue.
     let (store, bug) = buggy_store(|query| matches!(query, Query::Changes(_))).await;
-    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &Environment::real(), Arc::new(TcpNetwork));
+    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &Environment::real(), Arc::new(TcpNetwork), None);
     bug.arm(true);
     remotes.start_delivery("region");
 

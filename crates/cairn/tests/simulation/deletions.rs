@@ -166,8 +166,13 @@ impl World {
         let history =
             History::start(&databases, clock.clone(), HistoryConfig { retention: 86_400 * SECOND, tenant_bytes_max: 1 << 24 });
         history.register().await;
-        let imports =
-            Imports::start(Remotes::new(store.clone(), databases.clone(), &self.environment, Arc::new(self.source.clone())));
+        let imports = Imports::start(Remotes::new(
+            store.clone(),
+            databases.clone(),
+            &self.environment,
+            Arc::new(self.source.clone()),
+            None,
+        ));
         let directory = Directory::new(&databases, store.clone(), Metering::start(&databases, clock.clone()), clock.clone());
         let tokens = Arc::new(WithoutTokens);
         directory.start(Arc::<WithoutTokens>::downgrade(&tokens));

@@ -280,7 +280,7 @@ async fn run(seed: u64) {
     let store = start().await.store;
     let replica = Mutex::new(with_bucket(start().await.store, "replica").await);
     let far = Arc::new(Far { replica, events: Mutex::default(), denies: true.into(), is_down: false.into() });
-    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(Link(far.clone())));
+    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(Link(far.clone())), None);
     let near = with_bucket(store.clone(), "photos").await;
     remotes.start_delivery(REGION);
     let webhook = || Definition {

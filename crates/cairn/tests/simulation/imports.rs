@@ -167,7 +167,7 @@ impl World {
             0 => store.clone(),
             last => ShardedStore::new(databases.clone(), vec![last]),
         };
-        let remotes = Remotes::new(objects.clone(), databases, &environment, Arc::new(source.clone()));
+        let remotes = Remotes::new(objects.clone(), databases, &environment, Arc::new(source.clone()), None);
         let imports = Imports::start(remotes.clone());
         store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
         let copy = Endpoint::new(objects, &environment);

@@ -10,7 +10,7 @@ use cairn_disk::Environment;
 use cairn_http::{Body, Error, Limits, Origin};
 use cairn_remote::{Definition, ImportTarget, Imports, Network, Remotes, StartOptions, Transport};
 use cairn_s3::body::Inbound;
-use cairn_s3::{Config, S3Service};
+use cairn_s3::{Config, GatewayParts, S3Service};
 use cairn_s3_wire::client::{ErrorResponse, ListingKind, ListingPage, ListingQuery, Request, Signer};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
@@ -60,7 +60,8 @@ impl Transport for Endpoint {
 
 impl Endpoint {
     pub fn new(store: Arc<dyn ObjectStore>, environment: &Environment) -> Self {
-        let service = S3Service::new(store, Config::default(), environment.clock.clone(), &*environment.random);
+        let service =
+            S3Service::new(store, Config::default(), environment.clock.clone(), &*environment.random, GatewayParts::NONE);
         Self { service, environment: environment.clone() }
     }
 
@@ -162,7 +163,7 @@ async fn run(seed: u64) {
     let start = || TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT);
     let store = start().await.store;
     let far = Endpoint::new(start().await.store, &environment);
-    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(far.clone()));
+    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(far.clone()), None);
     let imports = Imports::start(remotes.clone());
     // The import job waits until the store has read which jobs are paused, and this store does not poll.
     store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();

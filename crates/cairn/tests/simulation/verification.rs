@@ -19,7 +19,7 @@ use cairn_remote::{Network, RemoteError, Remotes, Transport};
 use cairn_s3_wire::client::{ListingKind, Request, header};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
-use cairn_store::api::{Author, Bucket, ObjectStore as _, StoreError};
+use cairn_store::api::{Author, Bucket, ObjectStore as _};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::TestStore;
@@ -339,19 +339,19 @@ impl Trial {
     }
 
     /// N8, N10, N11: a verification finds exactly the damage that its way of checking can show, and says which way that was.
-    async fn find_damage(&self, knows_etags: bool) {
+    async fn find_damage(&self) {
         let seed = self.seed;
         let altered = self.damage().await;
         let unlocked = self.unlocked().await.into_iter().map(|replica| (replica.size, DifferenceKind::Unlocked));
         let by_etag: BTreeSet<u64> =
-            altered.iter().filter(|(_, how)| knows_etags && **how == Alteration::BytesAndEtag).map(|(size, _)| *size).collect();
+            altered.iter().filter(|(_, how)| **how == Alteration::BytesAndEtag).map(|(size, _)| *size).collect();
         let expected: BTreeSet<_> = by_etag.iter().map(|size| (*size, DifferenceKind::Different)).chain(unlocked).collect();
         let (report, earlier, found) = self.run_verify(BUSY, None).await;
         let checked = report.checked;
         let all = earlier.len() as u64;
         assert_eq!(found, expected, "seed {seed}: {report:?}");
         assert_eq!((report.versions, checked.received, checked.read), (all, RECEIVED, 0), "seed {seed}");
-        assert_eq!((checked.by_etag, checked.by_size), if knows_etags { (all, 0) } else { (0, all) }, "seed {seed}");
+        assert_eq!((checked.by_etag, checked.by_size), (all, 0), "seed {seed}");
         assert_eq!([checked.locks_required, checked.locks_checked], [all - by_etag.len() as u64; 2], "seed {seed}");
 
         self.settle().await;
@@ -397,7 +397,7 @@ impl Trial {
 async fn run(seed: u64) {
     let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
     let has_opaque_etags = seed % 2 == 1;
-    let format = if seed % 4 < 2 { StoreFormat::V5 } else { StoreFormat::V4 };
+    let format = if seed % 4 < 2 { StoreFormat::CURRENT } else { StoreFormat::OLDEST };
     let start = |format| TestStore::with_root(environment.clock.clone(), environment.random.clone(), format);
     let store = start(format).await.store;
     let replica = Endpoint::new(start(StoreFormat::CURRENT).await.store, &environment);
@@ -406,7 +406,7 @@ async fn run(seed: u64) {
     let is_stuck = false.into();
     let altered = Mutex::default();
     let far = Arc::new(FarState { store: replica, has_opaque_etags, hides_default_retention, is_stuck, altered });
-    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(Far(far.clone())));
+    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(Far(far.clone())), None);
     let near = Endpoint::new(store.clone(), &environment);
     near.create_versioned("photos").await;
     for size in 1..=RECEIVED {
@@ -428,23 +428,17 @@ async fn run(seed: u64) {
     let unlocked: BTreeSet<u64> = trial.unlocked().await.iter().map(|replica| replica.size).collect();
     assert_eq!(unlocked, without_default, "seed {seed}: N10");
 
-    // U1: before store format 5, only an MD5 can be compared.
-    trial.find_damage(format == StoreFormat::V5 || !has_opaque_etags).await;
+    trial.find_damage().await;
     trial.settle().await;
     trial.lock_again().await;
     let (report, earlier) = trial.run_wait().await;
     assert_eq!((report.versions, report.checked.received), (earlier.len() as u64, RECEIVED), "seed {seed}: wait");
     let recorded = trial.remotes.queues((0, 0), 1).await.unwrap().0.remove(0).verified.unwrap().coverage;
-    let expected = (format == StoreFormat::V5).then_some((report.versions, RECEIVED, true));
+    let expected = Some((report.versions, RECEIVED, true));
     assert_eq!(recorded.map(|found| (found.versions, found.left_out, found.locks.known)), expected, "seed {seed}: the status");
     trial.wait_for_a_stuck_version().await;
 
     // N12
-    if format == StoreFormat::V4 {
-        let refused = trial.remotes.send_received(Author::TEST, &trial.bucket).await;
-        assert!(matches!(refused, Err(RemoteError::Store(StoreError::UpgradeRequired(_)))), "seed {seed}: U1: {refused:?}");
-        store.raise_format(StoreFormat::V5).await.unwrap();
-    }
     trial.remotes.send_received(Author::TEST, &trial.bucket).await.unwrap();
     let (report, earlier) = trial.run_wait().await;
     assert_eq!((report.versions, report.checked.received), (earlier.len() as u64 + RECEIVED, 0), "seed {seed}: received");

@@ -25,7 +25,6 @@ mod upload;
 mod verify;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cairn_catalog::QueueUpdate;
@@ -65,8 +64,6 @@ pub struct Replication {
     rules: ReplicationRecord,
     /// It is connected only if a key needs it, so that a disabled rule drains its queue while the destination is down.
     destination: OnceCell<RemoteResult<Destination>>,
-    /// Set once the store's format has refused a receipt (U1).
-    refuses_receipts: AtomicBool,
 }
 
 fn is_gone(error: &StoreError) -> bool {
@@ -82,7 +79,7 @@ impl Replication {
         let (bucket, _) = remotes.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         let rules = bucket.config.get::<ReplicationRecord>()?.cloned().ok_or_else(|| not_replicated(&bucket))?;
         let store = remotes.store(id.database())?.clone();
-        Ok(Self { store, bucket, rules, destination: OnceCell::new(), refuses_receipts: AtomicBool::new(false) })
+        Ok(Self { store, bucket, rules, destination: OnceCell::new() })
     }
 
     async fn connect(&self, remotes: &Remotes) -> RemoteResult<Destination> {
@@ -143,7 +140,7 @@ impl Remotes {
         if self.is_itself(bucket, rules, &destination).await? {
             return Ok(Err(format!("the remote {} leads to this store, and a bucket cannot be its own replica", rules.remote)));
         }
-        if let Some(metering) = self.metering.get() {
+        if let Some(metering) = &self.metering {
             destination.throttle = metering.throttle(bucket.tenant, Some(bucket), false).await?;
             destination.meter = Some(metering.meter(bucket));
         }

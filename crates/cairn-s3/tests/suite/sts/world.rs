@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cairn_catalog::InMemoryCatalog;
 use cairn_disk::{Clock, Environment};
 use cairn_s3::sts::{Issuer, IssuerConfig};
-use cairn_s3::{Config, S3Service, Server};
+use cairn_s3::{Config, GatewayParts, S3Service, Server};
 use cairn_store::administration::{Credentials, NewAccessKey, role_id};
 use cairn_store::api::Author;
 use cairn_store::test_support::Unchecked as _;
@@ -178,14 +178,8 @@ pub struct World {
 }
 
 impl World {
+    /// A store with the object `bucket/a/1`.
     pub async fn new(issuers: &[IssuerConfig]) -> Self {
-        let world = Self::before_finalizing(issuers).await;
-        world.store.raise_format(StoreFormat::CURRENT).await.unwrap();
-        world
-    }
-
-    /// A store of format 1 with the object `bucket/a/1`.
-    pub async fn before_finalizing(issuers: &[IssuerConfig]) -> Self {
         let wall = Arc::new(ManualClock::default());
         let catalog_clock = Arc::new(ManualClock::default());
         let random = Environment::real().random;
@@ -193,10 +187,17 @@ impl World {
         // Every request then sees a jump of catalog time.
         config.settings.refresh_after = Duration::ZERO;
         let TestStore { store, catalog } = TestStore::empty(catalog_clock.clone(), random.clone(), config).await;
+        store.raise_format(StoreFormat::CURRENT).await.unwrap();
         let root = Credentials::generate(&*random);
         let account = store.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
         let oidc_issuers = issuers.iter().map(|config| Arc::new(Issuer::new(config).unwrap())).collect();
-        let service = S3Service::new(store.clone(), Config { oidc_issuers, ..Config::default() }, wall.clone(), &*random);
+        let service = S3Service::new(
+            store.clone(),
+            Config { oidc_issuers, ..Config::default() },
+            wall.clone(),
+            &*random,
+            GatewayParts::NONE,
+        );
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = watch::channel(false);
