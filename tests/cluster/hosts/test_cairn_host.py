@@ -117,6 +117,8 @@ class DataDirectory(unittest.TestCase):
         self.catalog = {"mayLack": False, "zonesDiffer": False, "primary": {}}
         follower = {"application_name": "c", "state": "streaming", "sync_state": "quorum"}
         self.members: dict[str, Any] = {"b": {"role": "primary", "state": "running", "replication": [follower]}}
+        self.members["b"] |= {"database_system_identifier": "7", "timeline": 1}
+        self.enterContext(mock.patch("gate.record", return_value={"system": 7, "approved": {"server": "b", "timeline": 1}}))
         self.enterContext(mock.patch.object(Machine, "member", lambda _, host: self.members.get(host.name, {})))
         self.enterContext(mock.patch("standby.admin", lambda *_: self.catalog))
         self.systemctl = self.enterContext(mock.patch("standby.systemctl"))

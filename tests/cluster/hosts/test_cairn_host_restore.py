@@ -69,7 +69,7 @@ def systemctl(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Itera
 )
 def test_a_new_etcd_does_not_start_beside_the_old_one(states: dict[str, str], refusal: str | None) -> None:
     programs = mock.patch.multiple("versions", needed_major=lambda _: 17, major_in=lambda _: 17)
-    with members(**states), programs, mock.patch("rotation.check_order"):
+    with members(**states), programs, mock.patch("rotation.check_order"), mock.patch("gate.check_is_enabled"):
         installation.check_before(FIRST, {}, Path())
         with pytest.raises(Failure, match=refusal) if refusal else contextlib.nullcontext():
             installation.check_before(FIRST, {}, Path(), restores=True)
