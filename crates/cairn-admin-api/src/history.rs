@@ -62,7 +62,7 @@ pub struct HistoryCoverage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryGap {
-    /// `not-finalized`, `older-release`, `size-limit`, `gateway-silent` or `gateway-memory`.
+    /// `older-release`, `size-limit`, `gateway-silent` or `gateway-memory`.
     pub cause: String,
     /// The same for people, with the times and the caller.
     pub message: String,

@@ -61,7 +61,7 @@ pub struct IdentityImport {
     pub dry_run: bool,
     /// Each access key and each user without one, sorted by user.
     pub identities: Vec<ImportedIdentity>,
-    /// Each policy, group and user. A store before format 4 gets only keys.
+    /// Each policy, group and user.
     #[serde(default)]
     pub entities: Vec<ImportedEntity>,
     /// The name of the source.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cairn_types::records::KeyIssuer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -137,6 +138,47 @@ pub struct Credentials {
     pub secret_access_key: Secret,
 }
 
+/// Who has issued a key or a role, and therefore replaces and revokes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "camelCase", deny_unknown_fields)]
+#[allow(missing_docs, reason = "each variant describes its fields")]
+pub enum ManagedBy {
+    /// No program.
+    Administrator,
+    /// The manifest of a bucket, for one of its users or for the default user. A fixed key is from a Secret.
+    Manifest { bucket: String, user: Option<String>, fixed: bool },
+    /// The operator, for a Bucket resource and one of its users or the default user.
+    Operator { namespace: String, name: String, uid: String, user: Option<String> },
+    /// The COSI driver, for the IDs of a bucket and of a BucketAccess.
+    Cosi { bucket: String, account: String },
+    /// An import of another product's user. A request cannot name this kind.
+    Import { product: String, source: Option<String>, user: String },
+}
+
+impl From<KeyIssuer> for ManagedBy {
+    fn from(issuer: KeyIssuer) -> Self {
+        match issuer {
+            KeyIssuer::Administrator => Self::Administrator,
+            KeyIssuer::Manifest { bucket, user, is_fixed } => Self::Manifest { bucket, user, fixed: is_fixed },
+            KeyIssuer::Operator { namespace, name, uid, user } => Self::Operator { namespace, name, uid, user },
+            KeyIssuer::Cosi { bucket, account } => Self::Cosi { bucket, account },
+            KeyIssuer::Import { product, source, user } => Self::Import { product, source, user },
+        }
+    }
+}
+
+impl From<ManagedBy> for KeyIssuer {
+    fn from(managed_by: ManagedBy) -> Self {
+        match managed_by {
+            ManagedBy::Administrator => Self::Administrator,
+            ManagedBy::Manifest { bucket, user, fixed } => Self::Manifest { bucket, user, is_fixed: fixed },
+            ManagedBy::Operator { namespace, name, uid, user } => Self::Operator { namespace, name, uid, user },
+            ManagedBy::Cosi { bucket, account } => Self::Cosi { bucket, account },
+            ManagedBy::Import { product, source, user } => Self::Import { product, source, user },
+        }
+    }
+}
+
 /// A request to create or import an access key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -169,6 +211,9 @@ pub struct NewKey {
     /// A description of at most 256 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    /// The program that manages it, which replaces the description. Only a store administrator can set this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managed_by: Option<ManagedBy>,
     /// The key to import. If absent, a new one is generated. The error is `InUse` if a deleted key had its ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
@@ -259,7 +304,7 @@ pub struct Key {
     /// What narrows the permissions.
     #[serde(default, skip_serializing_if = "KeyScope::is_empty")]
     pub scope: KeyScope,
-    /// When the key last signed a request, ISO 8601. It may be 15 minutes early. It is recorded from store format 2 on.
+    /// When the key last signed a request, ISO 8601. It may be 15 minutes early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_used: Option<String>,
     /// Whether the key is enabled.
@@ -270,6 +315,9 @@ pub struct Key {
     /// The key's description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
+    /// Who has issued it. A gateway of release 0.7.0 omits this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managed_by: Option<ManagedBy>,
     /// The creation time, ISO 8601.
     pub created: String,
 }
@@ -336,6 +384,9 @@ pub struct NewRole {
     /// A description of at most 256 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
+    /// The program that manages it, which replaces the description. Only a store administrator can set this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managed_by: Option<ManagedBy>,
     /// The `iss` claim of the tokens, which must be an issuer that the gateway is configured with. Defaults to the only one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
@@ -383,6 +434,9 @@ pub struct Role {
     /// The role's description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
+    /// Who has issued it. A gateway of release 0.7.0 omits this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub managed_by: Option<ManagedBy>,
     /// The creation time, ISO 8601.
     pub created: String,
     /// When the role was last used, ISO 8601. It may be 15 minutes early.

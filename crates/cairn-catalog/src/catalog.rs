@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_types::{CatalogTime, StoreFormat};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -14,6 +15,10 @@ use crate::{
     Backend, CatalogError, CatalogFuture, CatalogLoad, CatalogResult, Commits, ConfirmedSettings, FormatStatus, Generations,
     Limits, Outage, Submitter, WriteFreeze,
 };
+
+/// How long a migration waits for older gateways to stop. One that has just stopped still counts for the time of its lease.
+const OLDER_GATEWAYS_WAIT: Duration = Duration::from_secs(8);
+const OLDER_GATEWAYS_POLL: Duration = Duration::from_millis(250);
 
 /// The cause in the error of a command during a write freeze.
 pub const WRITES_FROZEN: &str = "writes are frozen because the store is being migrated";
@@ -168,6 +173,28 @@ impl Catalog {
     /// The store format and the state of the fence.
     pub fn format_status(&self) -> CatalogFuture<'_, FormatStatus> {
         Box::pin(async move { Ok(FormatStatus { format: self.format().await?, fence: self.machine.fence().await? }) })
+    }
+
+    /// Raises a catalog that is older than [`StoreFormat::OLDEST`] to that format. Call it before anything else writes (U1).
+    /// Errors: [`CatalogError::Refused`] while a gateway of an older release uses the catalog.
+    pub fn migrate_format(&self) -> CatalogFuture<'_, ()> {
+        Box::pin(async move {
+            let format = self.format().await?;
+            if format >= StoreFormat::OLDEST {
+                return Ok(());
+            }
+            let deadline = tokio::time::Instant::now() + OLDER_GATEWAYS_WAIT;
+            while self.machine.fence().await?.has_older_gateways {
+                if tokio::time::Instant::now() > deadline {
+                    return Err(CatalogError::Refused(format!(
+                        "the store has format {format}, and a gateway of an older release is running on it. Take a backup, stop \
+                         all gateways, and start this one again (docs/operations/upgrade.md#older-stores)"
+                    )));
+                }
+                tokio::time::sleep(OLDER_GATEWAYS_POLL).await;
+            }
+            self.raise_format(StoreFormat::OLDEST).await
+        })
     }
 
     /// Locks out binaries that do not support `format`, waits until their leases have expired, and then raises the store format

@@ -22,9 +22,9 @@ use cairn_store::Store;
 use cairn_store::encryption::master_keys_in_use;
 use cairn_store::key_shares::{KeyShare, THRESHOLD, recover, removable, remove_share, split, write_share};
 use cairn_store::secrets::{KeyRing, MasterKey, MasterKeyId};
+use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
-use cairn_types::{StoreFormat, ZoneIndex};
 
 pub use self::file_keys::{FileKey, FileKeys};
 use self::file_keys::{WRAPPED_COPY, copy_has, read_copy};
@@ -38,8 +38,6 @@ use crate::embedded::{Engines, blocking};
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often the zones are checked for a missing share.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The first store format whose binaries can all start without shares (U1).
-pub const WRAPPED_SINCE: StoreFormat = StoreFormat::V3;
 
 /// Reconstructs the master keys from their shares, or creates one if the store has no secrets yet. Then keeps all shares in
 /// place.
@@ -388,12 +386,8 @@ impl ShareSupervisor {
         mut found: Vec<KeyShare>,
     ) -> Result<(), ServeError> {
         let Some(file) = self.file.get() else { return Ok(()) };
-        let Some(store) = self.store.get().and_then(Weak::upgrade) else { return Ok(()) };
-        if file.has_wrapped() {
-            let status = store.format_status().await.map_err(|error| ServeError(error.to_string()))?;
-            if status.format < WRAPPED_SINCE {
-                return Ok(());
-            }
+        if self.store.get().and_then(Weak::upgrade).is_none() {
+            return Ok(());
         }
         self.update_copies(file, directories).await?;
         found.retain(|share| file.is_wrapped(share.key_id));

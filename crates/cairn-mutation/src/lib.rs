@@ -118,6 +118,30 @@ pub enum Rule {
     M7Last,
     /// A download returns the version that its catalog lookup found, and not the version in its cached hint.
     R1Hints,
+    /// A read verifies each frame.
+    B1,
+    /// A writer counts only the acknowledgements of current incarnations.
+    B3Acknowledgements,
+    /// The chunks of open sessions are not collected.
+    S2OpenSessions,
+    /// A copy is judged by the session that wrote it, and not by the session in its chunk ID.
+    S1,
+    /// Sessions are closed and listed before references are checked.
+    S2ClosingFirst,
+    /// A copy is deleted only after a check for references.
+    S2References,
+    /// A moved chunk's new copy is registered before the old one is deleted.
+    B4CommitFirst,
+    /// A quarantined volume is released only after its copies were read.
+    L7Scan,
+    /// A quarantined volume is not released while some of its copies are unreadable.
+    L7Unread,
+    /// A quarantined volume is not released while open sessions can register copies that it lost.
+    L7OpenWriters,
+    /// A conversion reads its new shards back before it commits.
+    B9ReadBack,
+    /// The orphans of live blobs are kept after a restore.
+    B12,
     /// Appended batches are synced before they count.
     Sync,
     /// A new log file's directory is synced before the file's contents count.

@@ -147,7 +147,6 @@ impl Target<'_> {
         record: &mut R,
     ) -> Result<(), Failure> {
         let Self { gateway, tenant, name } = *self;
-        gateway.require_upgrade(&format!("spec.{}", field.name())).await?;
         let stored = gateway.configuration(tenant, name, field).await?;
         let entry = record.applied().get(field.name()).cloned();
         let is_current = entry.as_deref().is_some_and(|entry| state_of(entry) == R::state(wanted, stored.as_deref()));
@@ -188,7 +187,7 @@ impl Target<'_> {
     /// Removes the parts that the record lists, or with `removes_all` the whole configuration.
     async fn unset<R: Record>(&self, field: Field, removes_all: bool, record: &mut R) -> Result<(), Failure> {
         let Self { gateway, tenant, name } = *self;
-        let may_remove = record.applied().contains_key(field.name()) || (removes_all && gateway.is_upgraded().await?);
+        let may_remove = record.applied().contains_key(field.name()) || removes_all;
         if may_remove && let Some(stored) = gateway.configuration(tenant, name, field).await? {
             let rest = if removes_all { None } else { R::remainder(record.applied(), field, &stored) };
             if rest.as_ref() != Some(&stored) {

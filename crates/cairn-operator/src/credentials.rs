@@ -3,6 +3,7 @@
 //! The gateway creates a key before the operator writes it to a Secret. After a crash in between, no client has that key, so the
 //! next reconcile revokes it.
 
+use cairn_types::records::KeyIssuer;
 use std::collections::BTreeMap;
 
 use kube::ResourceExt;
@@ -56,12 +57,11 @@ impl Owner {
         Self { namespace: bucket.namespace().unwrap_or_default(), name: bucket.name_any(), uid: bucket.uid().unwrap_or_default() }
     }
 
-    /// Returns the key description that the gateway stores. It is a stored format, which [`Owner::user_of`] parses.
+    /// The issuer of the keys of one user, or of the default user.
     #[must_use]
-    pub fn description(&self, user: Option<&str>) -> String {
-        let Self { namespace, name, uid } = self;
-        let user = user.map_or_default(|user| format!(", user {user}"));
-        format!("Kubernetes {namespace}/{name} ({uid}){user}")
+    pub fn issuer(&self, user: Option<&str>) -> KeyIssuer {
+        let Self { namespace, name, uid } = self.clone();
+        KeyIssuer::Operator { namespace, name, uid, user: user.map(str::to_owned) }
     }
 
     /// Returns the description prefix shared by this resource and earlier ones of the same name. Listing by prefix skips the
@@ -75,16 +75,15 @@ impl Owner {
     /// Whether the key belongs to a deleted resource with the same namespace and name.
     #[must_use]
     pub fn is_predecessor_key(&self, key: &Key) -> bool {
-        key.description.starts_with(&self.description_prefix()) && self.user_of(key).is_none()
+        let KeyIssuer::Operator { namespace, name, uid, .. } = &key.issuer else { return false };
+        *namespace == self.namespace && *name == self.name && *uid != self.uid
     }
 
     /// Returns the user that the key was issued for: `Some(None)` for the default user, and `None` for another owner's key.
     #[must_use]
     pub fn user_of<'key>(&self, key: &'key Key) -> Option<Option<&'key str>> {
-        match key.description.strip_prefix(&self.description(None))? {
-            "" => Some(None),
-            rest => rest.strip_prefix(", user ").map(Some),
-        }
+        let KeyIssuer::Operator { user, .. } = &key.issuer else { return None };
+        (key.issuer == self.issuer(user.as_deref())).then_some(user.as_deref())
     }
 }
 
@@ -129,7 +128,7 @@ mod tests {
     fn key(id: &str, user: Option<&str>, grant: Option<(&str, Access)>) -> Key {
         Key {
             access_key_id: id.to_owned(),
-            description: owner().description(user),
+            issuer: owner().issuer(user),
             enabled: true,
             expires: false,
             grant: grant.map(|(name, access)| (name.to_owned(), Permissions { access, prefix: None })),
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn key_description_identifies_owner_and_user() {
+    fn key_issuer_identifies_owner_and_user() {
         assert_eq!(owner().user_of(&key("a", None, None)), Some(None));
         assert_eq!(owner().user_of(&key("a", Some("reader"), None)), Some(Some("reader")));
         let again = Owner { uid: "0-1-3".to_owned(), ..owner() };
@@ -150,7 +149,7 @@ mod tests {
             again.is_predecessor_key(&key("a", Some("reader"), None))
                 && !owner().is_predecessor_key(&key("a", Some("reader"), None))
         );
-        let by_hand = Key { description: "backup".to_owned(), ..key("a", None, None) };
+        let by_hand = Key { issuer: KeyIssuer::Administrator, ..key("a", None, None) };
         assert!(owner().user_of(&by_hand).is_none() && !owner().is_predecessor_key(&by_hand));
     }
 

@@ -195,7 +195,7 @@ impl Operator {
             // The tenant was never created, or another namespace has adopted it. In that case only keys and roles are ours.
             for tenant in self.tenants.names(&owner.namespace, namespace_uid) {
                 self.revoke(&tenant, owner, |key| owner.user_of(key).is_some()).await?;
-                self.delete_roles(&tenant, &owner.description(None)).await?;
+                self.delete_roles(&tenant, &owner.issuer(None).description()).await?;
             }
             return Ok(CleanupResult::Complete);
         };

@@ -5,6 +5,7 @@ mod manifests;
 
 pub use cairn_admin_api::{Access, Quota};
 use cairn_admin_api::{DefaultRetention, Failure, FailureCode, ObjectLock, RetentionMode};
+use cairn_types::records::KeyIssuer;
 
 pub use self::client::Gateway;
 pub(crate) use self::manifests::Presence;
@@ -232,8 +233,8 @@ impl Permissions {
 pub struct Role {
     /// The name, which is unique in the tenant.
     pub name: String,
-    /// The description that identifies its owner.
-    pub description: String,
+    /// Its owner.
+    pub managed_by: KeyIssuer,
     /// The issuer of the tokens.
     pub issuer: String,
     /// The accepted subjects.
@@ -250,8 +251,8 @@ pub struct Role {
 pub struct Key {
     /// The access key ID.
     pub access_key_id: String,
-    /// The description that identifies its owner and user.
-    pub description: String,
+    /// Its owner and user.
+    pub issuer: KeyIssuer,
     /// False if an administrator has disabled it.
     pub enabled: bool,
     /// Whether it has an expiry in the future.

@@ -90,17 +90,3 @@ pub struct Operator {
     pub metrics: Arc<Metrics>,
     pub failpoint: Failpoint,
 }
-
-impl Gateway {
-    /// Fails unless the store has the format that `field` needs. With an older format, a gateway would accept an
-    /// ownership setting without enabling ACLs.
-    pub(crate) async fn require_upgrade(&self, field: &str) -> Result<(), Failure> {
-        if self.is_upgraded().await? {
-            return Ok(());
-        }
-        let message = format!(
-            "{field}: an administrator must first upgrade all gateways and run `cairn admin upgrade finalize-format --apply`"
-        );
-        Err(Failure::Stalled { reason: "UpgradeRequired", message })
-    }
-}

@@ -631,18 +631,6 @@ impl<'a> Reconcile<'a> {
         let Plan { revoke, mut keep } = plan(self.name.as_str(), permissions, held.as_ref(), &keys);
         let needs_rotation = found.as_ref().is_some_and(|found| secrets::needs_rotation(self.bucket, found));
         let Operator { endpoint, group, .. } = self.operator;
-        if !keep
-            && permissions.prefix.is_some()
-            && let Err(failure) =
-                self.operator.gateway.require_upgrade(&format!("spec.users.{}.prefix", user.unwrap_or_default())).await
-        {
-            // No key with a prefix can be issued yet. Revoke the user's previous key anyway, because it allows more than the spec
-            // does.
-            for key in revoke {
-                self.operator.gateway.revoke_key(&key).await?;
-            }
-            return Err(failure);
-        }
         if !keep || needs_rotation {
             self.operator.check_key_rate(&self.owner.uid, user)?;
             if found.is_none() {
@@ -666,8 +654,7 @@ impl<'a> Reconcile<'a> {
         let credentials = if keep && let Some(held) = held {
             held
         } else {
-            let description = self.owner.description(user);
-            self.operator.gateway.create_key(&self.tenant, &self.name, permissions, &description).await?
+            self.operator.gateway.create_key(&self.tenant, &self.name, permissions, self.owner.issuer(user)).await?
         };
         self.write(found, secrets::credentials(self.bucket, group, user, endpoint, &credentials)).await?;
         Ok(credentials)

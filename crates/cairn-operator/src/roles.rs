@@ -1,6 +1,6 @@
 //! Maintains one role in the gateway for each entry of `spec.serviceAccounts`.
 //!
-//! Like a key, a role carries its owner in its description, so it needs no entry in `status.applied`. Roles are immutable: a
+//! Like a key, a role names its owner, so it needs no entry in `status.applied`. Roles are immutable: a
 //! change replaces the role, which ends its sessions.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ async fn wanted<'a>(
         };
         let role = Role {
             name: name(&owner.name, &account.name),
-            description: owner.description(None),
+            managed_by: owner.issuer(None),
             issuer: issuer.clone(),
             subjects: vec![format!("system:serviceaccount:{}:{}", owner.namespace, account.name)],
             account_uid: Some(uid),
@@ -78,7 +78,6 @@ pub async fn reconcile(
         if bucket.spec.service_accounts.is_empty() {
             return Ok(());
         }
-        operator.gateway.require_upgrade("spec.serviceAccounts").await?;
         if operator.issuer.is_none() {
             let message = "spec.serviceAccounts: an administrator must set the chart's workloadIdentity.issuer".to_owned();
             return Err(Failure::Stalled { reason: "WorkloadIdentityDisabled", message });

@@ -26,8 +26,7 @@ mod warnings;
 use std::borrow::Cow;
 use std::fmt;
 
-use cairn_types::StoreFormat;
-use cairn_types::records::{BucketConfigChange, Kind, PolicyBinding, PolicyRecord};
+use cairn_types::records::{BucketConfigChange, PolicyBinding, PolicyRecord};
 
 use self::binding::Holders;
 pub use self::binding::{CurrentNames, Named};
@@ -89,8 +88,6 @@ pub struct Policy {
     actions: [u128; 2],
     is_public: bool,
     depends_on_bucket_name: bool,
-    /// The oldest store format whose gateways can all parse the policy.
-    since: StoreFormat,
     binding: Option<PolicyBinding>,
 }
 
@@ -120,8 +117,6 @@ struct Statement {
     resources: Selection<Resource>,
     own_keys: Option<OwnKeys>,
     conditions: Vec<Condition>,
-    /// The store format that its S3 actions and their resources need.
-    since: StoreFormat,
     holders: Holders,
 }
 
@@ -227,23 +222,9 @@ impl Policy {
         if text.len() <= Self::BYTES_MAX { text.to_owned() } else { json::without_white_space(text).collect() }
     }
 
-    /// The kind under which the policy is stored. An older gateway denies every request whose policy it cannot parse (U1).
-    pub fn stored_kind(&self) -> Kind {
-        let kind = <PolicyRecord as cairn_types::records::Registered<_>>::KIND;
-        if self.binding.is_some() {
-            Kind { name: "binding a policy to its principals", since: StoreFormat::V5, ..kind }
-        } else if self.since > kind.since {
-            Kind { name: "a policy with an action or a condition key that a later release added", since: self.since, ..kind }
-        } else {
-            kind
-        }
-    }
-
     /// Returns the change that stores this bucket policy, which was parsed from `text`.
     pub fn bucket_change(&self, text: &str) -> BucketConfigChange {
-        let mut change = BucketConfigChange::put(&PolicyRecord { text: Self::stored_text(text), binding: self.binding.clone() });
-        change.kind = self.stored_kind();
-        change
+        BucketConfigChange::put(&PolicyRecord { text: Self::stored_text(text), binding: self.binding.clone() })
     }
 
     /// Parses a key policy or a session policy. For a new bucket policy, use [`Policy::parse_bucket_policy`].
@@ -258,14 +239,7 @@ impl Policy {
 
     /// A key policy that allows nothing. It replaces a stored policy that cannot be parsed.
     pub fn deny_all() -> Self {
-        Self {
-            statements: Vec::new(),
-            actions: [0; 2],
-            is_public: false,
-            depends_on_bucket_name: false,
-            since: StoreFormat::V2,
-            binding: None,
-        }
+        Self { statements: Vec::new(), actions: [0; 2], is_public: false, depends_on_bucket_name: false, binding: None }
     }
 
     /// Whether a resource has a wildcard or variable in the bucket's name, so that it may stop matching if the bucket is renamed.
@@ -280,7 +254,7 @@ impl Policy {
     }
 
     fn compile(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Self, MalformedPolicy> {
-        let (mut statements, since) = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
+        let mut statements = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
         Self::shrink(&mut statements);
         let mut resources = statements.iter().flat_map(|statement| &statement.resources.values);
         let depends_on_bucket_name = resources.any(|resource| matches!(resource, Resource::Path(_)));
@@ -289,7 +263,7 @@ impl Policy {
             actions[statement.effect as usize] |= statement.actions;
         }
         let is_public = kind == PolicyKind::Bucket && is_public(&statements);
-        Ok(Self { statements, actions, is_public, depends_on_bucket_name, since, binding: None })
+        Ok(Self { statements, actions, is_public, depends_on_bucket_name, binding: None })
     }
 
     pub(crate) fn sid(&self, index: usize) -> Option<&str> {

@@ -29,6 +29,9 @@ pub enum RemoteError {
     /// The state of a remote, a bucket or an import forbids the operation.
     #[error("{0}")]
     Conflict(String),
+    /// The source of an import is much emptier than it was (I7).
+    #[error("{0}")]
+    Emptied(String),
     /// This store failed.
     #[error("{}", advice(.0))]
     Store(#[from] StoreError),

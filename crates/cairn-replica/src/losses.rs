@@ -138,10 +138,9 @@ impl Replicator {
         stored.map(drop)
     }
 
-    /// Writes the changes to the catalog. Returns `false` if the store's format does not support note entries.
+    /// Writes the changes to the catalog. Returns `false` if a test has disabled the rule.
     async fn store_losses(&self, changes: &[(ChunkId, Option<KnownLoss>)]) -> PortResult<bool> {
-        let is_supported = LOSSES.entries(self.catalog.notes(), &[], &[], 0).await?.is_supported && holds(Rule::B15);
-        if !is_supported {
+        if !holds(Rule::B15) {
             return Ok(false);
         }
         for some in changes.chunks(PAGE) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::CatalogError;
 use cairn_jobs::{Context, Leaseholder, Runner};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use parking_lot::Mutex;
@@ -141,40 +142,8 @@ impl Counters {
     }
 }
 
-/// A rule that a test disables to show that it is needed. Never set in production.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(test), allow(dead_code, reason = "only tests disable a rule"))]
-pub(crate) enum DisabledRule {
-    /// B1: frames are returned without verification.
-    Verifying,
-    /// B3: acknowledgements from any incarnation count.
-    Incarnations,
-    /// S2: chunks of open sessions are collected.
-    OpenSessions,
-    /// S1, B4: a copy is evaluated by the session in its chunk ID and not by the session that wrote it.
-    WritersSession,
-    /// S2: references are checked before sessions are closed and listed.
-    ClosingFirst,
-    /// S2: copies are deleted without a check for references.
-    ReferenceCheck,
-    /// B4: a moved chunk's old copy is deleted before the new one is registered.
-    CommitBeforeDelete,
-    /// L7: a quarantined volume is released without reading its copies.
-    QuarantineScan,
-    /// L7: a quarantined volume is released although some copies were unreadable.
-    Unread,
-    /// L7, S2: a quarantined volume is released while open sessions can still register copies that it lost.
-    OpenWriters,
-    /// B9: a conversion commits without reading its new shards back.
-    ReadBack,
-    /// B12: orphans of live blobs are deleted after a restore.
-    Salvage,
-}
-
 /// The replica layer of one gateway.
 pub struct Replicator {
-    #[cfg(test)]
-    pub(crate) disabled_rule: Mutex<Option<DisabledRule>>,
     pub(crate) zones: Arc<Zones>,
     pub(crate) catalog: Arc<BlobCatalog>,
     pub(crate) config: ReplicatorConfig,
@@ -249,8 +218,6 @@ impl Replicator {
             ZoneIndex::ALL.into_iter().map(|_| mpsc::channel(config.queue_max.max(1))).unzip();
         let deletes: PerZone<_> = deletes.try_into().unwrap_or_else(|_| unreachable!("one queue for each zone"));
         let replicator = Arc::new(Self {
-            #[cfg(test)]
-            disabled_rule: Mutex::new(None),
             zones,
             catalog,
             budget: MemoryBudget::new(config.write_memory),
@@ -309,18 +276,6 @@ impl Replicator {
     #[must_use]
     pub fn corruption_reports(&self) -> u64 {
         self.corruption.lock().len() as u64
-    }
-
-    /// Whether a test has disabled this rule.
-    #[cfg_attr(not(test), allow(clippy::unused_self, reason = "only tests disable a rule"))]
-    pub(crate) fn disables(&self, rule: DisabledRule) -> bool {
-        #[cfg(test)]
-        return *self.disabled_rule.lock() == Some(rule);
-        #[cfg(not(test))]
-        {
-            let _ = rule;
-            false
-        }
     }
 
     /// Whether the zones keep their chunks in volumes.
@@ -405,8 +360,7 @@ impl Replicator {
 
     /// Whether an acknowledgement from this incarnation counts (B3), as far as this gateway knows. The commit checks again.
     pub(crate) async fn counts(&self, zone: ZoneIndex, incarnation: Incarnation) -> bool {
-        let is_current =
-            |known: Incarnations| known.get(zone.get()) == Some(&incarnation) || self.disables(DisabledRule::Incarnations);
+        let is_current = |known: Incarnations| known.get(zone.get()) == Some(&incarnation) || !holds(Rule::B3Acknowledgements);
         if is_current(self.incarnations()) {
             return true;
         }

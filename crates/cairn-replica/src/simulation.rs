@@ -44,14 +44,12 @@ mod zone;
 use std::sync::Arc;
 
 use cairn_catalog::SessionView;
-use cairn_mutation::{Rule, disable_rule};
+use cairn_mutation::{Rule, disable_rules};
 use cairn_testkit::sim_environment::{SimRandom, simulate};
 use cairn_types::records::SessionRecord;
 use cairn_types::{CatalogTime, SessionId};
 use gateway::Setup;
 use world::{Outcome, World};
-
-use crate::replicator::DisabledRule;
 
 /// The source of a gateway's blob IDs. These tests have one history, in which session IDs already tell blobs apart.
 pub(crate) fn random() -> Arc<SimRandom> {
@@ -69,9 +67,9 @@ pub(crate) fn session_view(open: &[u64], newest: u64) -> SessionView {
 }
 
 fn run(seed: u64, setup: Setup) -> Outcome {
-    disable_rule(setup.disabled_catalog_rule);
+    disable_rules(setup.disabled_rules);
     let outcome = simulate(World::run(seed, setup));
-    disable_rule(None);
+    disable_rules(&[]);
     outcome
 }
 
@@ -146,28 +144,22 @@ fn conversions_lose_nothing_and_leave_nothing() {
 
 #[test]
 fn l7_a_quarantined_volume_must_be_scanned() {
-    assert_some_seed_fails(
-        6,
-        &Setup { disabled_rule: Some(DisabledRule::QuarantineScan), volumes_lose_data: true, ..Setup::default() },
-    );
+    assert_some_seed_fails(6, &Setup { disabled_rules: &[Rule::L7Scan], volumes_lose_data: true, ..Setup::default() });
 }
 
 #[test]
 fn b1_is_needed() {
-    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::Verifying), ..Setup::default() });
+    assert_some_seed_fails(0, &Setup { disabled_rules: &[Rule::B1], ..Setup::default() });
 }
 
 #[test]
 fn b3_is_needed() {
-    assert_some_seed_fails(
-        13,
-        &Setup { disabled_rule: Some(DisabledRule::Incarnations), disabled_catalog_rule: Some(Rule::B3), ..Setup::default() },
-    );
+    assert_some_seed_fails(13, &Setup { disabled_rules: &[Rule::B3Acknowledgements, Rule::B3], ..Setup::default() });
 }
 
 #[test]
 fn b4_the_copiers_session_must_be_open() {
-    assert_some_seed_fails(3, &Setup { disabled_catalog_rule: Some(Rule::B4), ..Setup::default() });
+    assert_some_seed_fails(3, &Setup { disabled_rules: &[Rule::B4], ..Setup::default() });
 }
 
 #[test]
@@ -177,25 +169,25 @@ fn b5_a_blob_pending_deletion_gets_no_new_references() {
 
 #[test]
 fn s2_a_closed_session_commits_nothing() {
-    assert_some_seed_fails(51, &Setup { disabled_catalog_rule: Some(Rule::S2), ..Setup::default() });
+    assert_some_seed_fails(51, &Setup { disabled_rules: &[Rule::S2], ..Setup::default() });
 }
 
 #[test]
 fn s2_open_sessions_are_left_alone() {
-    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::OpenSessions), ..Setup::default() });
+    assert_some_seed_fails(0, &Setup { disabled_rules: &[Rule::S2OpenSessions], ..Setup::default() });
 }
 
 #[test]
 fn s1_a_copy_is_evaluated_by_the_session_that_wrote_it() {
-    assert_some_seed_fails(12, &Setup { disabled_rule: Some(DisabledRule::WritersSession), ..Setup::default() });
+    assert_some_seed_fails(12, &Setup { disabled_rules: &[Rule::S1], ..Setup::default() });
 }
 
 #[test]
 fn b4_a_move_is_committed_before_the_old_copy_is_deleted() {
-    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::CommitBeforeDelete), ..Setup::default() });
+    assert_some_seed_fails(0, &Setup { disabled_rules: &[Rule::B4CommitFirst], ..Setup::default() });
 }
 
 #[test]
 fn s2_references_are_checked_before_a_delete() {
-    assert_some_seed_fails(0, &Setup { disabled_rule: Some(DisabledRule::ReferenceCheck), ..Setup::default() });
+    assert_some_seed_fails(0, &Setup { disabled_rules: &[Rule::S2References], ..Setup::default() });
 }

@@ -122,16 +122,6 @@ pub trait ObjectStore: Send + Sync + 'static {
         self.configure_bucket(author, bucket, BucketSetting::PublicAccessBlock(block))
     }
 
-    /// Sets a bucket's Object Ownership. Errors: [`StoreError::NoSuchBucket`].
-    fn set_object_ownership<'a>(
-        &'a self,
-        author: &'a Author,
-        bucket: BucketId,
-        ownership: ObjectOwnership,
-    ) -> BoxFuture<'a, StoreResult<()>> {
-        self.configure_bucket(author, bucket, BucketSetting::ObjectOwnership(ownership))
-    }
-
     /// Enables Object Lock permanently, or changes its default retention. Errors: [`StoreError::NoSuchBucket`],
     /// [`StoreError::BucketState`] (versioning is not enabled).
     fn set_object_lock<'a>(

@@ -18,11 +18,10 @@ mod traffic;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use cairn_disk::Clock;
 use cairn_types::records::TenantLimitsRecord;
-use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
+use cairn_types::{BucketId, TenantId, WallTime};
 use parking_lot::Mutex;
 
 pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
@@ -42,8 +41,6 @@ pub struct Metering {
     clock: Arc<dyn Clock>,
     /// Identifies this process in the catalog.
     writer: u64,
-    /// The format that the store is known to have. A format never falls (U1).
-    format: AtomicU32,
     meters: Mutex<BTreeMap<BucketId, Arc<BucketMeter>>>,
     limiters: shares::Limiters,
     known_sizes: Mutex<BTreeMap<quota::Scope, Arc<quota::KnownSize>>>,
@@ -62,7 +59,6 @@ impl Metering {
             databases: databases.clone(),
             clock,
             writer: u64::from_be_bytes(writer),
-            format: AtomicU32::new(0),
             meters: Mutex::default(),
             limiters: shares::Limiters::default(),
             known_sizes: Mutex::default(),
@@ -82,18 +78,6 @@ impl Metering {
     /// Reads the Block Public Access settings that a tenant's buckets inherit. Only the first database has them.
     pub(crate) async fn inherited_block(&self, tenant: TenantId) -> StoreResult<PublicAccessBlock> {
         self.databases.first().inherited_block(tenant).await
-    }
-
-    /// Whether the store's format has a usage history (U1).
-    pub async fn is_supported(&self) -> StoreResult<bool> {
-        self.has_format(StoreFormat::V3).await
-    }
-
-    async fn has_format(&self, format: StoreFormat) -> StoreResult<bool> {
-        if self.format.load(Ordering::Relaxed) < format.0 {
-            self.format.fetch_max(self.databases.first().format_status().await?.format.0, Ordering::Relaxed);
-        }
-        Ok(self.format.load(Ordering::Relaxed) >= format.0)
     }
 
     fn now(&self) -> WallTime {

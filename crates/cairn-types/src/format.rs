@@ -2,22 +2,18 @@
 
 use std::fmt;
 
-/// The format of a store. It only rises, and only when an administrator finalizes an upgrade.
+/// The format of a store. It only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreFormat(pub u32);
 
 impl StoreFormat {
-    /// What release 0.1.0 writes.
+    /// The format of release 0.1.0, and of a catalog that has not been given one yet.
     pub const V1: Self = Self(1);
-    /// What release 0.2.0 writes. Adds the bucket configuration table and the extended attributes of object versions.
-    pub const V2: Self = Self(2);
-    /// What release 0.3.0 writes. Allows the records that release 0.2.0 cannot read, or would ignore.
-    pub const V3: Self = Self(3);
-    /// What release 0.4.0 writes. Allows the records and fields that release 0.3.0 cannot read, or would not keep current.
+    /// The first format that records the gaps in a bucket's version history.
     pub const V4: Self = Self(4);
-    /// What release 0.5.0 writes. Allows the records and fields that release 0.4.0 cannot read, or would not keep current.
-    pub const V5: Self = Self(5);
-    /// What release 0.8.0 writes. Locks out release 0.7.0, whose start would restore access that has ended.
+    /// The format of the previous release, and the oldest that this build writes. An older store rises to it when it is opened.
+    pub const OLDEST: Self = Self(5);
+    /// What release 0.8.0 writes. Has fields for what format 5 keeps in [`crate::sentences`].
     pub const V6: Self = Self(6);
     /// The newest format that this build supports.
     pub const CURRENT: Self = Self::V6;

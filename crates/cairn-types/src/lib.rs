@@ -15,6 +15,7 @@ pub mod lifecycle;
 pub mod object;
 mod origins;
 pub mod records;
+pub mod sentences;
 pub mod time;
 mod version_id;
 

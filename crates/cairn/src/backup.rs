@@ -19,7 +19,7 @@ use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::zone_directory;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
 use cairn_engines::embedded::Engines;
-use cairn_engines::master_key::{FileKeys, WRAPPED_SINCE};
+use cairn_engines::master_key::FileKeys;
 use cairn_maintenance::backup::{Backup, Findings};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -268,13 +268,6 @@ async fn restore(
     let backup = open(&options.directory).await?;
     let (keys, file) = select_keys(&backup, &options.master_key_file, vault).await?;
     let data = std::path::absolute(data).map_err(failed)?;
-    // A store of an older format needs a plain master key, because it could still be rolled back to a binary that needs the key's
-    // shares (U1).
-    if file.has_wrapped() && backup.manifest.store_format < WRAPPED_SINCE.0 {
-        let message = "The backup is from before the upgrade was finalized, so its store needs a plain key. Make one with \
-                       `cairn master-key-file unwrap`. Nothing was changed.";
-        return Err(Failure::invalid(message));
-    }
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
     let directories: Vec<&Path> = zones.iter().map(|zone| zone.path.as_path()).chain([data.as_path()]).collect();
     check_empty(&directories, &data, &options.directory)?;

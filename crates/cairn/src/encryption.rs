@@ -4,7 +4,7 @@ use cairn_engines::ServeError;
 use cairn_engines::clustered::record_master_key;
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::{Author, StoreError};
+use cairn_store::api::Author;
 use cairn_store::directory::tenant_by_id;
 use cairn_store::secrets::SecretError;
 use cairn_types::TenantId;
@@ -45,10 +45,7 @@ pub async fn prepare(store: &Store, engines: &Engines) -> Result<bool, ServeErro
     if !engines.additional().is_empty() {
         // Create the store key now and not at the first request, so that backups of the first database have the key before any
         // additional database needs it.
-        match store.ensure_store_key().await {
-            Ok(()) | Err(StoreError::UpgradeRequired(_)) => {}
-            Err(error) => return Err(failed(error.into())),
-        }
+        store.ensure_store_key().await.map_err(|error| failed(error.into()))?;
     }
     let keys = store.master_keys().await.map_err(|error| failed(error.into()))?;
     // A database that has just joined recorded the first key of the master key file, which may be retired, so record the current

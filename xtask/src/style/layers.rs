@@ -5,8 +5,8 @@ use serde_json::Value;
 /// The layers from the bottom up. Crates in the same layer must not depend on each other.
 const LAYERS: &[&[&str]] = &[
     &["cairn-erasure", "cairn-mutation"],
-    &["cairn-types", "cairn-metrics", "cairn-digest", "cairn-config", "cairn-http", "cairn-admin-api", "cairn-s3-wire"],
-    &["cairn-jobs"],
+    &["cairn-types", "cairn-metrics", "cairn-digest", "cairn-config", "cairn-http", "cairn-s3-wire"],
+    &["cairn-jobs", "cairn-admin-api"],
     &["cairn-disk", "cairn-admin-client", "cairn-policy"],
     &["cairn-zone", "cairn-catalog", "cairn-operator"],
     &["cairn-replica"],

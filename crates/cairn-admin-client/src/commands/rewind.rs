@@ -64,8 +64,7 @@ fn describe(bucket: &str, total: &Rewind) -> String {
              versioning was off, or versions were deleted permanently."
         );
     } else if total.may_be_incomplete {
-        text += "Warning: the result may be incomplete. A lifecycle rule may have expired versions of that time, or the store's \
-                 upgrade is not finalized, and it does not record the deletion of versions.\n";
+        text += "Warning: the result may be incomplete. A lifecycle rule may have expired versions of that time.\n";
     }
     if total.uncertain > 0 {
         let _ = writeln!(text, "For {}, the version of that time may be gone.", count(total.uncertain, "key", "keys"));

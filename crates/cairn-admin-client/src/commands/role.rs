@@ -85,7 +85,7 @@ impl RoleOptions {
         let grants = permissions.grants();
         let scope = permissions.scope()?;
         let Permissions { tenant, account, description, .. } = permissions;
-        Ok(NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope })
+        Ok(NewRole { name, tenant, account, description, managed_by: None, issuer, subjects, claims, grants, scope })
     }
 }
 

@@ -64,7 +64,7 @@ async fn import(author: &Author, services: &Services, request: NewIdentityImport
     }
     Ok(IdentityImport {
         tenant: import.tenant.name.to_string(),
-        source: import.source,
+        source: Some(import.source),
         dry_run,
         entities: entities.into_values().map(|plan| plan.report).collect(),
         identities: keys.into_iter().map(|plan| plan.report).collect(),

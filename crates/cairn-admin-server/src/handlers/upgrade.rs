@@ -1,7 +1,7 @@
 //! Reports and finalizes the upgrade to this gateway's store format (U1, U2).
 
 use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus, endpoints};
-use cairn_remote::imports::Imports;
+use cairn_remote::Imports;
 use cairn_store::api::Author;
 use cairn_types::StoreFormat;
 use futures::future::join_all;

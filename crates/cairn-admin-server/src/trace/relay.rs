@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{EntryChanges, Note, NoteAccess, TRACES};
-use cairn_catalog::{AdminCatalog, CatalogError, CatalogResult};
+use cairn_catalog::{AdminCatalog, CatalogResult};
 use serde::{Deserialize, Serialize};
 
 use super::feed::Batch;
@@ -49,11 +49,6 @@ impl<'a> Relay<'a> {
     /// Returns a trace's batches, ordered by source and number.
     pub async fn batches(&self, trace: &str) -> CatalogResult<Vec<Batch>> {
         let found = NOTE.entries(self.0, trace.as_bytes(), &[], ENTRIES_AT_ONCE).await?;
-        if !found.is_supported {
-            return Err(CatalogError::Refused(
-                "the store's format is too old; run `cairn admin upgrade finalize-format --apply`".to_owned(),
-            ));
-        }
         Ok(found.page.entries.iter().filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect())
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{
-    AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, EntityId, Grant, KeyDetails,
+    AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, EntityId, Grant, KeyDetails, KeyIssuer,
     LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId, WallTime};
@@ -102,7 +102,7 @@ pub struct CreateAccessKey {
     pub expires: Option<CatalogTime>,
     /// A free-text description.
     pub description: String,
-    /// The key's scope, and the other fields that need store format 2.
+    /// The key's scope, wall-clock expiry, role and origin.
     pub details: KeyDetails,
     /// Where its secret is from.
     pub source: KeySource,
@@ -149,10 +149,12 @@ pub struct UpdateAccessKey {
     pub expires: Option<Option<CatalogTime>>,
     /// The secret access key, re-encrypted during a rotation of the master key (K1).
     pub sealed_secret: Option<Bytes>,
-    /// The new expiry by the wall clock; `Some(None)` for none. Setting one needs store format 2.
+    /// The new expiry by the wall clock; `Some(None)` for none.
     pub expires_wall: Option<Option<WallTime>>,
-    /// The time of the key's last use, which needs store format 2. Changing only this keeps the settings epoch.
+    /// The time of the key's last use. Changing only this keeps the settings epoch.
     pub last_used: Option<WallTime>,
+    /// The issuer of a key from before store format 6 (U3).
+    pub issuer: Option<KeyIssuer>,
     /// Whether the key's own user or person changes `enabled`. They cannot enable what an administrator has disabled (A6).
     pub is_by_owner: bool,
     /// Whether a sync of imported users changes `enabled`. It can enable only what a sync has disabled (K6).
@@ -179,6 +181,7 @@ impl UpdateAccessKey {
             sealed_secret: None,
             expires_wall: None,
             last_used: None,
+            issuer: None,
             is_by_owner: false,
             is_by_sync: false,
             expected: None,

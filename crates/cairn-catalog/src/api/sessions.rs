@@ -124,8 +124,6 @@ pub struct NoteEntries {
     pub note: Option<FoundNote>,
     /// The keys and values, in key order.
     pub page: Page<(Bytes, Bytes)>,
-    /// Whether the store's format has entries (U1).
-    pub is_supported: bool,
 }
 
 /// See [`crate::Catalog::save_note_entries`].

@@ -139,8 +139,6 @@ pub struct Entries<T> {
     pub page: Page<(Bytes, Bytes)>,
     /// The lowest key of the next page, if there is one.
     pub next: Option<Bytes>,
-    /// Whether the store's format has entries (U1).
-    pub is_supported: bool,
 }
 
 /// A note that holds a `T`.
@@ -199,7 +197,7 @@ impl<T: Send + 'static> Note<T> {
         let page = found.page;
         // Appending a zero byte gives the lowest key that sorts after the last one.
         let next = page.next_after().map(|(last, _)| [last, &[0][..]].concat().into());
-        Ok(Entries { revision, value, page, next, is_supported: found.is_supported })
+        Ok(Entries { revision, value, page, next })
     }
 
     /// Like [`Note::save`], and changes entries in the same commit. If `generation` is set, the catalog must have it (P5).

@@ -16,7 +16,6 @@ use super::allow_list;
 use super::columns::{
     BODY_EMPTY, BODY_EXTENTS, BODY_INLINE, attributes, blob_columns, encode, enum_number, part_content, signed, unsigned,
 };
-use super::failover::holds::CommitKind;
 use super::failure::{Failure, WARNED};
 use super::locks::Locks;
 use super::pool::{Caller, Pool, PooledConnection, Resolution};
@@ -39,9 +38,6 @@ use crate::{
 const ATTEMPTS_MAX: u32 = 4;
 /// The SQLSTATE with which `other_case` declines a command.
 const DECLINED: &str = "CN003";
-/// The condition on `meta` under which a logged change includes its requester, as its last field. Only from store format 4 on
-/// can every gateway read that field (U1).
-const HAS_FORMAT_4: &str = "key = 'format' AND value >= int8send(4::bigint)";
 /// The column that says whether a deletion has removed the `null` version.
 const HAS_REPLACED: &str = "has_replaced";
 /// The `status` of a statement that has committed, and of one that found nothing to delete.
@@ -133,67 +129,67 @@ struct VersionKeys {
     other: Vec<u8>,
 }
 
+/// The placeholders of the parameters that every statement starts with.
+struct Common {
+    /// The lane and the commit number.
+    commit: String,
+    stripe: String,
+    locks: String,
+}
+
 impl FunctionCall {
-    /// Returns the statement's text. Adds its parameters to `all`, which has the lane, the number, the stripe and the locks.
-    fn statement(self, all: &mut Parameters, format: i64, requester: Option<Vec<u8>>) -> String {
+    /// Returns the statement's text, and adds its parameters to `all`.
+    fn statement(
+        self,
+        all: &mut Parameters,
+        Common { commit, stripe, locks }: Common,
+        format: i64,
+        requester: Option<Vec<u8>>,
+    ) -> String {
         let FunctionCall { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted, change } =
             self;
-        all.extend(parameters![allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
-        all.extend(parameters![
-            bucket_key.clone(),
-            target.current,
-            target.other,
-            source.current,
-            source.other,
-            upload_key,
-            new_attributes,
-            is_encrypted
-        ]);
-        let last_check_parameter = all.len();
-        all.extend(parameters);
-        let check_arguments = placeholders(4, last_check_parameter);
-        let arguments = placeholders(last_check_parameter + 1, all.len());
+        let allowed = bind(all, parameters![allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
+        let bucket = bind(all, parameters![bucket_key.clone()]);
+        let target = bind(all, parameters![target.current, target.other]);
+        let sources = bind(all, parameters![source.current, source.other, upload_key]);
+        let attributes = bind(all, parameters![new_attributes]);
+        let is_encrypted = bind(all, parameters![is_encrypted]);
+        let arguments = bind(all, parameters);
         // The check is passed as the function's list of locks, so that PostgreSQL runs it first. It takes the locks itself and
         // returns an empty list.
-        let check = format!("check_fast_path({check_arguments})");
-        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {arguments}) r");
-        if let Some(LoggedChange { key, version }) = change {
-            all.extend(parameters![signed(key.as_bytes().len() as u64)]);
-            // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
-            // `key_bytes` is the number of the parameter that holds the key's length.
-            let key_bytes = all.len();
-            let replaced = if version.is_some() { String::new() } else { replaced_columns(key_bytes) };
-            text = format!(
-                "SELECT r.*{replaced} FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
-                 LATERAL {function}($1, $2, $3, t.locks, '{{}}', {arguments}) r, \
-                 LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
-            );
-            let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
-            let first_logged = all.len() + 1;
-            all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
-            let mut logged = placeholders(first_logged, all.len());
-            if let Some(requester) = requester {
-                all.extend(parameters![requester]);
-                logged = format!("{logged} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
-            }
-            text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {logged})");
-        }
-        text
+        let check = format!("check_fast_path({locks}, {allowed}, {bucket}, {target}, {sources}, {attributes}, {is_encrypted})");
+        let Some(LoggedChange { key, version }) = change else {
+            return format!("SELECT r.* FROM {function}({commit}, {stripe}, {check}, '{{}}', {arguments}) r");
+        };
+        let key_bytes = bind(all, parameters![signed(key.as_bytes().len() as u64)]);
+        let replaced = if version.is_some() { String::new() } else { replaced_columns(&key_bytes) };
+        let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
+        let logged = bind(all, parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
+        let requester = requester.map_or_default(|requester| format!(" || {}::bytea", bind(all, parameters![requester])));
+        format!(
+            "SELECT r.*{replaced} FROM replaced_text({check}, {bucket}, {target}, {key_bytes}) t, \
+             LATERAL {function}({commit}, {stripe}, t.locks, '{{}}', {arguments}) r, \
+             LATERAL count_text(r.status, r.kept, {stripe}, {bucket}, {key_bytes}, {attributes}, t.bytes), \
+             LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {logged}{requester})"
+        )
     }
 }
 
 /// The columns that show whether a deletion has removed the `null` version. The parameter `key_bytes` has the key's length.
-fn replaced_columns(key_bytes: usize) -> String {
+fn replaced_columns(key_bytes: &str) -> String {
     // `t.bytes` is the size of the removed row's key and attributes. It exceeds the key's length for a version, but not for a
     // delete marker. Before format 4 it is NULL, so the statement then declines if versioning is suspended (`r.kept = 2`).
     format!(
-        ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
+        ", t.bytes > {key_bytes} AS {HAS_REPLACED}, \
          CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
     )
 }
 
-fn placeholders(from: usize, to: usize) -> String {
-    (from..=to).map(|index| format!("${index}")).collect::<Vec<_>>().join(", ")
+/// Adds `values` to the parameters, and returns their placeholders, such as `$4, $5`.
+fn bind(all: &mut Parameters, values: Parameters) -> String {
+    let first = all.len() + 1;
+    all.extend(values);
+    (first..=all.len()).map(|index| format!("${index}")).collect::<Vec<_>>().join(", ")
 }
 
 /// The data of a new version or part.
@@ -229,7 +225,7 @@ impl FastPath<'_> {
             {
                 Ok(Ok(row)) => {
                     if row.as_ref().is_some_and(|row| row.get::<_, i16>(0) == COMMITTED) {
-                        self.pool.monitor().acknowledged(lane, number, CommitKind::of(command));
+                        self.pool.monitor().acknowledged(lane, number);
                     }
                     self.pool.release(connection);
                     return row.map(|row| outcome(command, row.get(0), &row)).transpose();
@@ -250,7 +246,7 @@ impl FastPath<'_> {
                 Failure::Retry(_) | Failure::Unreachable(_) => {}
                 Failure::Unknown(reason) => {
                     tracing::warn!(lane, number, reason, "the outcome of a write is unknown");
-                    match self.pool.resolve_commit(lane, number, CommitKind::of(command), until).await {
+                    match self.pool.resolve_commit(lane, number, until).await {
                         // The lane was not used again, so its last commit is this one.
                         Resolution::Committed(row) => return outcome(command, COMMITTED, &row).map(Some),
                         Resolution::NotCommitted => {}
@@ -274,14 +270,16 @@ impl FastPath<'_> {
         let (ids, are_shared) = Locks::of(command, self.lock_seed).arguments();
         let format = i64::from(newest_kind(command).map_or(StoreFormat::V1, |kind| kind.since).0);
         let requester = caller.requester.as_ref().map(|requester| encode(&Some(Requester::clone(requester))));
-        let mut all = parameters![connection.lane, number, usage_stripe(connection.lane), ids, are_shared];
+        let mut all = Parameters::new();
+        let commit = bind(&mut all, parameters![connection.lane, number]);
+        let stripe = bind(&mut all, parameters![usage_stripe(connection.lane)]);
+        let locks = bind(&mut all, parameters![ids, are_shared]);
         let text = match call {
             Call::Put(parameters) => {
-                all.extend(parameters![format, requester.unwrap_or_default()]);
-                all.extend(parameters);
-                format!("SELECT * FROM put_version_2({})", placeholders(1, all.len()))
+                let context = bind(&mut all, parameters![format, requester.unwrap_or_default()]);
+                format!("SELECT * FROM put_version_2({commit}, {stripe}, {locks}, {context}, {})", bind(&mut all, parameters))
             }
-            Call::Checked(call) => call.statement(&mut all, format, requester),
+            Call::Checked(call) => call.statement(&mut all, Common { commit, stripe, locks }, format, requester),
         };
         // Clears earlier warnings.
         connection.has_warned();

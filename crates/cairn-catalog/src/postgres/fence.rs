@@ -12,9 +12,9 @@ use crate::{CatalogResult, Fence};
 /// second allows for clocks that run at different rates.
 const LEASE_WAIT: Duration = Duration::from_secs(5);
 
-/// A gateway sends two heartbeats a second, so one that has been silent for 10 s is not running.
+/// A gateway sends two heartbeats a second, so one that has been silent for 3 s has no lease (P4).
 const READ_FENCE: &str = "SELECT f.format, \
-    EXISTS (SELECT FROM lanes l, clock c WHERE l.format < $1 AND l.used_ms > c.catalog_ms - 10000) FROM fence f";
+    EXISTS (SELECT FROM lanes l, clock c WHERE l.format < $1 AND l.used_ms > c.catalog_ms - 3000) FROM fence f";
 
 pub(super) async fn read(pool: &Pool) -> CatalogResult<Fence> {
     let row = pool.read_row(READ_FENCE, &[&StoreFormat::CURRENT.0.cast_signed()]).await?;

@@ -166,7 +166,6 @@ impl Prefetch {
     }
 
     fn meters(&mut self, bucket: &MeteredBucket, hour: Hour) {
-        self.meta(tables::META_FORMAT);
         self.point(tables::TENANTS, tables::tenant_key(bucket.tenant));
         for resolution in [Resolution::Hours, Resolution::Days] {
             self.point(tables::METERS, metering::meter_key(resolution, hour.day(), bucket.tenant, bucket.id));
@@ -333,20 +332,17 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             }
         }
         Command::AddLocators(batch) => {
-            all.meta(tables::META_FORMAT);
             all.session(batch.session);
             all.zones();
             all.blobs(batch.additions.iter().map(|addition| addition.blob));
         }
         Command::MoveLocators(batch) => {
-            all.meta(tables::META_FORMAT);
             all.meta(tables::META_UNREVIEWED_LOSS);
             all.session(batch.session);
             all.zones();
             all.blobs(batch.moves.iter().map(|moved| moved.chunk.blob));
         }
         Command::ConvertBlob(request) => {
-            all.meta(tables::META_FORMAT);
             all.meta(tables::META_UNREVIEWED_LOSS);
             all.session(request.session);
             all.zones();
@@ -390,16 +386,13 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
         }
         Command::AddSizes(samples) => samples.iter().for_each(|(bucket, sample)| all.meters(bucket, Hour::of(sample.time))),
         Command::ExchangeDemand(_) => {
-            all.meta(tables::META_FORMAT);
             all.with_prefix(tables::DEMANDS, &[], 2048);
         }
         Command::UpdateQueue(request) if request.update.is_some() => {
-            all.meta(tables::META_FORMAT);
             all.point(tables::QUEUES, tables::number_value(request.queue));
         }
         Command::SaveNote(request) => all.note(&request.name),
         Command::SaveNoteEntries(request) => {
-            all.meta(tables::META_FORMAT);
             all.meta(tables::META_GENERATION);
             all.note(&request.note.name);
         }
@@ -568,7 +561,6 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::Sessions(()) => all.sessions(),
         Query::Note(name) => all.note(name),
         Query::NoteEntries(request) => {
-            all.meta(tables::META_FORMAT);
             all.note(&request.name);
             let (from, to) = notes::range_of(request);
             let limit = i64::from(request.limit.min(limits.page_length_max)) + 1;

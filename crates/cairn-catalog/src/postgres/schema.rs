@@ -38,30 +38,23 @@ const MIGRATIONS: [(&str, i32); 15] = [
 
 /// A schema version that every release with this store format knows, and no earlier release does.
 pub(super) fn first_version_of(format: StoreFormat) -> i32 {
-    match format {
-        StoreFormat::V1 => 1,
-        StoreFormat::V2 => 6,
-        StoreFormat::V3 => 7,
-        StoreFormat::V4 => 8,
-        StoreFormat::V5 => 9,
-        _ => 15,
-    }
+    if format <= StoreFormat::OLDEST { 9 } else { 15 }
 }
 
 /// The advisory lock that serializes the migrations of gateways that start together.
 const LOCK: i64 = 0x6361_6972_6e00_0001;
 
-fn unopened(failure: Failure) -> CatalogError {
-    match failure {
+pub(super) async fn open_primary(settings: &PostgresSettings) -> CatalogResult<RawConnection> {
+    open(settings).await.map_err(|failure| match failure {
         Failure::Rejected(error) => error,
         Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
-    }
+    })
 }
 
 /// Creates or upgrades the schema. Errors: [`CatalogError::Refused`] if the schema is too new for this binary.
 pub fn migrate(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<()>> {
     Box::pin(async move {
-        let raw = open(settings).await.map_err(unopened)?;
+        let raw = open_primary(settings).await?;
         let client = raw.client();
         let failed = |error: tokio_postgres::Error| {
             CatalogError::Unavailable(format!("cannot create or upgrade the catalog schema: {}", describe(&error)))

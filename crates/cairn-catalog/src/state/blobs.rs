@@ -379,7 +379,7 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
     if holds(Rule::B4) {
         super::sessions::check_open(transaction, batch.session)?;
     }
-    super::notes::index_volumes(transaction, &batch.index_keys)?;
+    super::notes::index_volumes(transaction, &batch.index_keys);
     let incarnations = incarnations(transaction)?;
     let mut outcomes = Vec::new();
     for addition in batch.additions {
@@ -472,7 +472,7 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
         let why = "chunk moves are paused until an administrator has reviewed the catalog's possible loss of commits (P5)";
         return Err(CatalogError::Unavailable(why.to_owned()));
     }
-    super::notes::index_volumes(transaction, &batch.index_keys)?;
+    super::notes::index_volumes(transaction, &batch.index_keys);
     let mut are_moved = Vec::new();
     for moved in batch.moves {
         let id = moved.chunk.blob;

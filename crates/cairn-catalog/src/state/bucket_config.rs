@@ -1,20 +1,18 @@
 //! Bucket configuration: one row for each bucket and kind, opaque to the catalog.
 //!
-//! Format 1 keeps tags and CORS in tables of their own, and a format 1 store must stay readable by older gateways (U1). So these
-//! two kinds are written to the old tables until the upgrade is finalized. After that, a row moves when it is next written, which
-//! spares a bulk migration.
+//! Format 1 kept tags and CORS in tables of their own. Such a row moves when it is next written.
 
+use cairn_types::BucketId;
 use cairn_types::records::{BucketConfig, BucketConfigChange, BucketTagsRecord, CorsRecord, OfBucket, Registered};
-use cairn_types::{BucketId, StoreFormat};
 
 use super::reader::{StateReader, Table, rows_with_prefix};
 use super::tables::{BUCKET_CONFIG, BUCKET_CORS, BUCKET_TAGS, bucket_config_key, bucket_key, read_bucket_config_key};
 use super::transaction::Transaction;
-use super::{imports, lifecycle, subscribers, upgrade};
+use super::{imports, lifecycle, subscribers};
 use crate::{BUCKET_CONFIG_LENGTH_MAX, CatalogError, CatalogResult};
 
 /// Kind numbers and their tables in format 1.
-const FORMAT_1_TABLES: [(u8, Table); OfBucket::FORMAT_1_KINDS as usize] = [
+const FORMAT_1_TABLES: [(u8, Table); 2] = [
     (<BucketTagsRecord as Registered<OfBucket>>::KIND.number, BUCKET_TAGS),
     (<CorsRecord as Registered<OfBucket>>::KIND.number, BUCKET_CORS),
 ];
@@ -54,19 +52,13 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
         subscribers::REPLICATION => value = subscribers::replication_changes(transaction, bucket, value.as_ref())?,
         _ => {}
     }
-    let mut table = BUCKET_CONFIG;
-    let mut key = bucket_config_key(bucket, kind.number);
+    let key = bucket_config_key(bucket, kind.number);
     if let Some((_, old_table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {
-        if upgrade::format(transaction)? == StoreFormat::V1 {
-            table = old_table;
-            key = bucket_key(bucket);
-        } else {
-            transaction.delete(old_table, bucket_key(bucket));
-        }
+        transaction.delete(old_table, bucket_key(bucket));
     }
     match value {
-        Some(value) => transaction.put(table, key, value),
-        None => transaction.delete(table, key),
+        Some(value) => transaction.put(BUCKET_CONFIG, key, value),
+        None => transaction.delete(BUCKET_CONFIG, key),
     }
     Ok(())
 }

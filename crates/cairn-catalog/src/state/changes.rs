@@ -9,16 +9,15 @@ use std::ops::Bound;
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    ChangeRecord, ChangedVersion, Event, Kind, Purpose, QueueRecord, SubscribersRecord, VersionSummary, Versioning,
+    ChangeRecord, ChangedVersion, Event, Purpose, QueueRecord, SubscribersRecord, VersionSummary, Versioning,
 };
-use cairn_types::{BucketId, StoreFormat, VersionId};
+use cairn_types::{BucketId, VersionId};
 
 use super::directory::bucket_record;
 use super::listing::object_key;
 use super::reader::{StateReader, record, skip_within};
 use super::tables::{CHANGES, Key, QUEUES, SUBSCRIBERS, bucket_key, number_value, read_number};
 use super::transaction::Transaction;
-use super::upgrade::format;
 use super::versions::version_id;
 use super::{set_aside, subscribers};
 use crate::{CatalogResult, Change, ListAfter, ListChanges, Page, QueuePage, QueueUpdate, UpdateQueue};
@@ -87,8 +86,7 @@ pub(super) fn log(
     };
     let length = object.map_or(0, |version| version.length);
     let etag = object.map(|version| version.etag);
-    let has_requester = transaction.requester.is_some() && format(transaction)? >= StoreFormat::V4;
-    let requester = if has_requester { transaction.requester.as_deref().cloned() } else { None };
+    let requester = transaction.requester.as_deref().cloned();
     let row =
         ChangeRecord { event, version, time: transaction.now().wall, length, key: object_key(key)?, etag, requester }.encode();
     for queue in queues {
@@ -167,21 +165,9 @@ pub(super) fn waiting(reader: &dyn StateReader, mut after: u64) -> CatalogResult
     Ok(Page { is_truncated: entries.len() == SEEKS_MAX, entries })
 }
 
-/// The store format that an update requires (U1), or `None` if it has no requirement of its own.
-pub(super) fn kind_of(request: &UpdateQueue) -> Option<Kind> {
-    let name = match request.update.as_ref()? {
-        QueueUpdate::Reject(..) => "setting a rejected change aside",
-        QueueUpdate::Schedule(Some(_)) => "a scheduled verification",
-        _ => return None,
-    };
-    Some(Kind { number: 0, name, since: StoreFormat::V4 })
-}
-
-/// Whether the store's format can hold the result of a check, and the bucket's replication configuration still has the `epoch`
-/// for which the check ran.
+/// Whether the bucket's replication configuration still has the `epoch` for which a check ran.
 fn is_current(transaction: &Transaction<'_>, bucket: BucketId, epoch: u64) -> CatalogResult<bool> {
-    Ok(format(transaction)? >= StoreFormat::V4
-        && subscribers::replication(transaction, bucket)?.is_some_and(|rules| rules.epoch() == epoch))
+    Ok(subscribers::replication(transaction, bucket)?.is_some_and(|rules| rules.epoch() == epoch))
 }
 
 /// See [`crate::Catalog::update_queue`].
@@ -227,10 +213,7 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             transaction.put_record(CHANGES, change_key(id, sequence), &change);
         }
         QueueUpdate::Sample(epoch, sample) if is_current(transaction, queue.bucket, epoch)? => state.checks.sample = sample,
-        QueueUpdate::Verified(epoch, mut result) if is_current(transaction, queue.bucket, epoch)? => {
-            if format(transaction)? < StoreFormat::V5 {
-                result.coverage = None;
-            }
+        QueueUpdate::Verified(epoch, result) if is_current(transaction, queue.bucket, epoch)? => {
             let has_newer = state.checks.verified.is_some_and(|last| last.time > result.time && !last.time.is_ahead_of(now));
             if !has_newer {
                 state.checks.verified = Some(result);

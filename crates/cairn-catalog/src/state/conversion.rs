@@ -37,7 +37,7 @@ pub(super) fn convert(transaction: &mut Transaction<'_>, request: ConvertBlob) -
         let old = BlobRecord { references: 0, pending_deletion, indexed_missing: ZoneSet::EMPTY, content: from.without(&to) };
         write_blob(transaction, superseded, None, Some(old))?;
     }
-    super::notes::index_volumes(transaction, &index_keys)?;
+    super::notes::index_volumes(transaction, &index_keys);
     write_blob(transaction, id, Some(&before), Some(BlobRecord { content: to, ..before.clone() }))?;
     Ok(true)
 }

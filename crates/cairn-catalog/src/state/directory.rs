@@ -280,7 +280,8 @@ fn check_grants(transaction: &Transaction<'_>, grants: &[cairn_types::records::G
 }
 
 pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: CreateAccessKey) -> CatalogResult<FoundAccessKey> {
-    let CreateAccessKey { access_key_id, account: owner, sealed_secret, grants, expires, description, details, source } = request;
+    let CreateAccessKey { access_key_id, account: owner, sealed_secret, grants, expires, description, mut details, source } =
+        request;
     let visible = !access_key_id.is_empty()
         && access_key_id.len() <= ACCESS_KEY_ID_LENGTH_MAX
         && access_key_id.bytes().all(|byte| byte.is_ascii_graphic());
@@ -294,6 +295,7 @@ pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: Crea
         return Err(CatalogError::Exists("access key"));
     }
     key_ends::admit(transaction, &access_key_id, source)?;
+    details.origin.issuer = super::upgrade::typed_field(transaction, details.origin.issuer)?;
     let record = AccessKeyRecord {
         tenant: found.record.tenant,
         account: owner,
@@ -336,9 +338,12 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
     }
     if let Some(expires) = request.expires {
         if expires.is_some() {
-            key_ends::expire(transaction, &found.access_key_id, &found.record)?;
+            key_ends::expire(transaction, &found.access_key_id, &found.record);
         }
         found.record.expires = expires;
+    }
+    if let Some(issuer) = super::upgrade::typed_field(transaction, request.issuer)? {
+        found.record.details.origin.issuer = Some(issuer);
     }
     if let Some(secret) = request.sealed_secret {
         found.record.sealed_secret = secret;
@@ -581,10 +586,8 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBuck
     let trashed =
         Trashed { tenant: found.record.tenant, name: found.record.name.clone(), since: transaction.now(), is_over: false };
     let period = BucketConfigChange::put(&TrashPeriodRecord::new(trashed.since, request.period));
-    if period.kind.since <= super::upgrade::format(transaction)? {
-        found.config.apply(period.clone());
-        bucket_config::write(transaction, id, period)?;
-    }
+    found.config.apply(period.clone());
+    bucket_config::write(transaction, id, period)?;
     rename(transaction, found, TenantId::TRASH, name, Some(trashed))
 }
 

@@ -12,7 +12,6 @@ use super::directory::{account, page};
 use super::reader::{StateReader, record};
 use super::tables::{ACCESS_KEYS, ENTITIES, Key, META_GENERATION, STORE_SETTINGS, number_value, read_number, store_setting_key};
 use super::transaction::Transaction;
-use super::upgrade;
 use crate::{CatalogError, CatalogResult, ChangeEntity, EntitySelection, FindEntities, FoundEntity, Page, USER_KEYS_MAX};
 
 const RELEASED_NAMES: Kind = <ReleasedNamesRecord as Registered<OfStore>>::KIND;
@@ -249,9 +248,7 @@ fn pass_names(
 ) -> CatalogResult<()> {
     let old = user_name(old);
     let new = user_name(new);
-    // Names are recorded only from the format that introduced the name clock, because an older gateway would rename users without
-    // advancing that clock (U1).
-    if old == new || upgrade::format(transaction)? < RELEASED_NAMES.since {
+    if old == new {
         return Ok(());
     }
     let released_key = released_names_key(tenant);

@@ -3,12 +3,11 @@
 //! Commits to different keys hold no common lock, so each adds its own row, and the latest time wins.
 
 use bytes::Bytes;
-use cairn_types::{BucketId, StoreFormat, WallTime};
+use cairn_types::{BucketId, WallTime};
 
 use super::reader::{StateReader, queue_with_prefix};
 use super::tables::{HISTORY_STARTS, Key, META_HISTORY_START, bucket_key, read_number};
 use super::transaction::{Transaction, meta};
-use super::upgrade::format;
 use crate::CatalogResult;
 
 /// The time of a deletion is rounded up to a whole second, so that a bucket's deletions write at most one row per second.
@@ -28,9 +27,6 @@ fn recorded(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogRe
 
 /// Records that the history may lack something that was current before this time.
 pub(super) fn gap_until(transaction: &mut Transaction<'_>, bucket: BucketId, time: WallTime) -> CatalogResult<()> {
-    if format(transaction)? < StoreFormat::V4 {
-        return Ok(());
-    }
     match recorded(transaction, bucket)? {
         Some(start) if start >= time => return Ok(()),
         Some(start) => transaction.delete(HISTORY_STARTS, row_key(bucket, start)),
@@ -47,12 +43,9 @@ pub(super) fn deleted(transaction: &mut Transaction<'_>, bucket: BucketId) -> Ca
 }
 
 /// See [`crate::Catalog::history_start`].
-pub(super) fn start(reader: &dyn StateReader, bucket: BucketId) -> CatalogResult<Option<WallTime>> {
-    if format(reader)? < StoreFormat::V4 {
-        return Ok(None);
-    }
+pub(super) fn start(reader: &dyn StateReader, bucket: BucketId) -> CatalogResult<WallTime> {
     let last_gap = recorded(reader, bucket)?.unwrap_or(WallTime(0));
     // Gaps from before the upgrade to format 4 were not recorded.
     let upgraded = WallTime(meta(reader, META_HISTORY_START)?);
-    Ok(Some(last_gap.max(upgraded)))
+    Ok(last_gap.max(upgraded))
 }

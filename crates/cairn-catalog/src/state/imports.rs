@@ -21,7 +21,7 @@ use super::tables::{
 };
 use super::transaction::Transaction;
 use super::versions::{self, Located, current, derived_sequence, locate};
-use super::{lifecycle, uploads};
+use super::{lifecycle, upgrade, uploads};
 use crate::{
     CatalogError, CatalogResult, IMPORT_STEPS_MAX, ImportKey, ImportedContent, ImportedKeys, ImportedVersion, KeyImport,
     ListAfter, ListImportedKeys, Page, SaveImport, UploadName, VersionAttributes,
@@ -112,7 +112,8 @@ fn replace_key_record(
         transaction.delete(IMPORTED_KEYS, row);
         return Ok(None);
     };
-    let new = ImportedKeyRecord { revision: transaction.next_sequence()?, ..new };
+    let is_accepted = upgrade::typed_field(transaction, new.is_accepted)?;
+    let new = ImportedKeyRecord { revision: transaction.next_sequence()?, is_accepted, ..new };
     if new.is_reported() {
         transaction.put_record(IMPORT_REPORTS, row.clone(), &new);
     }
@@ -250,7 +251,8 @@ pub(super) fn save(transaction: &mut Transaction<'_>, request: &SaveImport) -> C
     if record::<ImportProgress>(transaction, IMPORTS, &row)?.as_ref() != Some(&request.expected) {
         return Err(CatalogError::PreconditionFailed);
     }
-    transaction.put_record(IMPORTS, row, &request.progress);
+    let is_emptied = upgrade::typed_field(transaction, request.progress.error.as_ref().and(request.progress.is_emptied))?;
+    transaction.put_record(IMPORTS, row, &ImportProgress { is_emptied, ..request.progress.clone() });
     Ok(())
 }
 

@@ -1,22 +1,15 @@
 //! Keeps ended access keys ended (K6). Each record changes in the same transaction as its key.
-//!
-//! A store before format 5 has no such records, and refuses nothing here (U1).
 
 use cairn_types::records::{AccessKeyRecord, KeyEndRecord, Kind, OfStore, Registered};
 
 use super::reader::record;
 use super::tables::{STORE_SETTINGS, store_setting_key};
 use super::transaction::Transaction;
-use super::upgrade;
 use crate::{CatalogError, CatalogResult, KeySource};
 
 const KIND: Kind = <KeyEndRecord as Registered<OfStore>>::KIND;
 const FINAL: KeyEndRecord = KeyEndRecord { is_by_sync: false };
 const BY_SYNC: KeyEndRecord = KeyEndRecord { is_by_sync: true };
-
-fn is_kept(transaction: &Transaction<'_>) -> CatalogResult<bool> {
-    Ok(upgrade::format(transaction)? >= KIND.since)
-}
 
 fn find(transaction: &Transaction<'_>, id: &str) -> CatalogResult<Option<KeyEndRecord>> {
     record(transaction, STORE_SETTINGS, &store_setting_key(KIND.number, id))
@@ -50,9 +43,6 @@ pub(super) fn change_state(
     enabled: bool,
     is_by_sync: bool,
 ) -> CatalogResult<()> {
-    if !is_kept(transaction)? {
-        return Ok(());
-    }
     if is_by_sync && !enabled {
         if key.enabled && find(transaction, id)?.is_none() {
             put(transaction, id, BY_SYNC);
@@ -66,19 +56,18 @@ pub(super) fn change_state(
 }
 
 /// Records that `key` gets an expiry, as in a rotation, so that no sync replaces it with a copy that lasts.
-pub(super) fn expire(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord) -> CatalogResult<()> {
+pub(super) fn expire(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord) {
     // No import creates a person's key.
-    if key.details.origin.person().is_none() && is_kept(transaction)? {
+    if key.details.origin.person().is_none() {
         put(transaction, id, FINAL);
     }
-    Ok(())
 }
 
 /// Records the deletion of `key`.
 pub(super) fn delete(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord, is_by_sync: bool) -> CatalogResult<()> {
     // No client knows the secret of a role or of a person's session key, and the ID of the latter names the person.
     let has_no_holder = key.details.role.is_some() || key.details.origin.person() == Some(id);
-    if has_no_holder || !is_kept(transaction)? {
+    if has_no_holder {
         return Ok(());
     }
     // A sync cannot take over an administrator's decision to disable or to rotate the key.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
-use cairn_types::records::{Hour, Kind, Meter, MeterRecord, Resolution, SizeSample};
-use cairn_types::{BucketId, CatalogTime, Now, StoreFormat, TenantId, WallTime};
+use cairn_types::records::{Hour, Meter, MeterRecord, Resolution, SizeSample};
+use cairn_types::{BucketId, CatalogTime, Now, TenantId, WallTime};
 
 use super::directory::{page, tenant};
 use super::reader::{StateReader, queue_with_prefix, record};
@@ -16,24 +16,12 @@ use super::tables::{DEMANDS, Key, METERS, number_value, read_number};
 use super::transaction::Transaction;
 use crate::{AddTraffic, CatalogResult, ExchangeDemand, ListMeters, MeterKey, MeteredBucket, Page};
 
-/// The store format that the usage history requires (U1).
-pub(super) const KIND: Kind = Kind { number: 0, name: "usage metering", since: StoreFormat::V3 };
-/// The store format that the counts for replication, the trash and metadata require.
-const ADDED_KIND: Kind = Kind { since: StoreFormat::V4, ..KIND };
 /// The section that holds the number of each writer's last batch. The sections with lower numbers are the values of `Resolution`.
 const WRITERS: u8 = 2;
 /// The most rows that one commit deletes.
 const PRUNED_MAX: usize = 2000;
 /// A gateway that has published no demand for this long has none.
 const DEMAND_AGE_MAX: Duration = Duration::from_secs(4);
-
-pub(super) fn kind_of_traffic(request: &AddTraffic) -> Kind {
-    if request.buckets.iter().any(|(_, traffic)| traffic.bytes_replicated > 0) { ADDED_KIND } else { KIND }
-}
-
-pub(super) fn kind_of_sizes(samples: &[(MeteredBucket, SizeSample)]) -> Kind {
-    if samples.iter().any(|(_, sample)| sample.other.trash > 0 || sample.other.metadata > 0) { ADDED_KIND } else { KIND }
-}
 
 fn day_key(section: u8, day: u64) -> Key {
     Key::of(&[section]).then(&(day as u32).to_be_bytes())

@@ -3,21 +3,15 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use cairn_types::StoreFormat;
-use cairn_types::records::Kind;
 
 use super::reader::StateReader;
 use super::tables::{Key, META_GENERATION, NOTE_ENTRIES, NOTES, number_value, prefix_end, read_number};
 use super::transaction::Transaction;
-use super::upgrade::format;
 use crate::notes::VOLUME_INDEX;
 use crate::{
     CatalogError, CatalogResult, FoundNote, ListNoteEntries, NOTE_LENGTH_MAX, NOTE_NAME_LENGTH_MAX, NoteEntries, Page, SaveNote,
     SaveNoteEntries,
 };
-
-/// The store format that the entries of a note require (U1).
-pub(super) const ENTRIES: Kind = Kind { number: 0, name: "a record for each volume", since: StoreFormat::V3 };
 
 /// See [`crate::Catalog::note`].
 pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogResult<Option<FoundNote>> {
@@ -67,8 +61,7 @@ pub(super) fn entries(reader: &dyn StateReader, limit_max: u32, request: &ListNo
     let mut entries: Vec<_> = rows.take(limit + 1).map(entry).collect::<CatalogResult<_>>()?;
     let is_truncated = entries.len() > limit;
     entries.truncate(limit);
-    let is_supported = format(reader)? >= ENTRIES.since;
-    Ok(NoteEntries { note: find(reader, &request.name)?, page: Page { entries, is_truncated }, is_supported })
+    Ok(NoteEntries { note: find(reader, &request.name)?, page: Page { entries, is_truncated } })
 }
 
 /// See [`crate::Catalog::save_note_entries`].
@@ -89,14 +82,11 @@ pub(super) fn save_entries(transaction: &mut Transaction<'_>, request: SaveNoteE
     Ok(true)
 }
 
-/// Adds rows to the index by volume (B8). An older format has no index, and the index job covers these copies later.
-pub(super) fn index_volumes(transaction: &mut Transaction<'_>, keys: &[Bytes]) -> CatalogResult<()> {
-    if !keys.is_empty() && format(transaction)? >= ENTRIES.since {
-        for key in keys {
-            transaction.put(NOTE_ENTRIES, entry_key(VOLUME_INDEX.name, key), Bytes::new());
-        }
+/// Adds rows to the index by volume (B8).
+pub(super) fn index_volumes(transaction: &mut Transaction<'_>, keys: &[Bytes]) {
+    for key in keys {
+        transaction.put(NOTE_ENTRIES, entry_key(VOLUME_INDEX.name, key), Bytes::new());
     }
-    Ok(())
 }
 
 /// Makes the index job start again, because blobs were added behind its cursor (B8).

@@ -170,7 +170,7 @@ declare_commands! {
         /// Deletes changes and updates the queue's state. A queue that no longer exists is not an error.
         pub update_queue = UpdateQueue(request: UpdateQueue) -> () => changes::update(transaction, request);
 
-        // Usage history. The first database stores it for all databases. Additions need store format 3 (U1).
+        // Usage history. The first database stores it for all databases.
 
         /// Adds a batch of counts, unless it was added before (M1).
         pub add_traffic = AddTraffic(request: AddTraffic) -> () => metering::add_traffic(transaction, &request);
@@ -256,7 +256,7 @@ declare_commands! {
         /// Saves a note if its revision still matches (compare-and-swap). Returns `false`, and changes nothing, if it does not.
         pub(crate) save_note = SaveNote(request: SaveNote) -> bool => notes::save(transaction, request);
 
-        /// Like `save_note`, and changes entries of the note in the same commit. Needs store format 3 (U1).
+        /// Like `save_note`, and changes entries of the note in the same commit.
         pub(crate) save_note_entries = SaveNoteEntries(request: SaveNoteEntries) -> bool
             => notes::save_entries(transaction, request);
 
@@ -305,8 +305,8 @@ declare_queries! {
             [class: Objects, is_point_read: false] => listing::scan(reader, limits.page_length_max, &request);
 
         /// The time from which the bucket's history is complete: versioning has been enabled since then, and no version that was
-        /// current then or later has been deleted. `None` if the store's format does not record that time.
-        pub history_start = HistoryStart(bucket: BucketId) -> Option<WallTime>
+        /// current then or later has been deleted.
+        pub history_start = HistoryStart(bucket: BucketId) -> WallTime
             [class: Objects, is_point_read: false] => history::start(reader, bucket);
 
         // Multipart uploads. An operation on an upload returns `NoSuchUpload` if the upload is not open.
@@ -468,7 +468,7 @@ declare_queries! {
         pub set_aside = SetAside(request: ListSetAside) -> Page<SetAsideChange>
             [class: Background, is_point_read: false] => set_aside::list(reader, limits.page_length_max, &request);
 
-        // Usage history. The first database stores it for all databases. Additions need store format 3 (U1).
+        // Usage history. The first database stores it for all databases.
 
         /// Lists the records of one day by tenant and bucket.
         pub meters = Meters(request: ListMeters) -> Page<(MeterKey, MeterRecord)>

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use cairn_types::BucketId;
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    Kind, NotificationRecord, NotificationRule, OfBucket, Purpose, QueueRecord, QueueState, Registered, ReplicationRecord,
+    NotificationRecord, NotificationRule, OfBucket, Purpose, QueueRecord, QueueState, Registered, ReplicationRecord,
     SubscribersRecord, Subscription, Versioning,
 };
-use cairn_types::{BucketId, StoreFormat};
 
 use super::directory::bucket_record;
 use super::reader::{StateReader, record};
@@ -22,8 +22,6 @@ use crate::{CatalogError, CatalogResult};
 /// The kinds under which the two configurations are stored.
 pub(crate) const NOTIFICATIONS: u8 = <NotificationRecord as Registered<OfBucket>>::KIND.number;
 pub(crate) const REPLICATION: u8 = <ReplicationRecord as Registered<OfBucket>>::KIND.number;
-
-const SENDING_RECEIVED: Kind = Kind { number: REPLICATION, name: "replicating received versions", since: StoreFormat::V5 };
 
 pub(super) fn replication(reader: &impl StateReader, bucket: BucketId) -> CatalogResult<Option<ReplicationRecord>> {
     record(reader, BUCKET_CONFIG, &bucket_config_key(bucket, REPLICATION))
@@ -163,8 +161,7 @@ fn apply_requests(
     // The stored value is kept, unless the new configuration requests a restart.
     let restarts = old.is_some() && new.restarted == ReplicationRecord::RESTART;
     new.restarted = old.and_then(|old| old.restarted);
-    // In an older format, the comparison alone finds what the destination lacks.
-    if restarts && super::upgrade::format(transaction)? >= StoreFormat::V4 {
+    if restarts {
         new.restarted = Some(transaction.next_sequence()?);
         state.checks.sample = None;
         state.checks.verified = None;
@@ -173,9 +170,6 @@ fn apply_requests(
     let sends_received = old.is_some() && new.received_through == ReplicationRecord::THROUGH_NOW;
     new.received_through = old.and_then(|old| old.received_through);
     if sends_received {
-        if super::upgrade::format(transaction)? < SENDING_RECEIVED.since {
-            return Err(CatalogError::UpgradeRequired(SENDING_RECEIVED));
-        }
         new.received_through = Some(transaction.next_sequence()?);
     }
 

@@ -78,9 +78,9 @@ tables! {
     ACCESS_KEYS = 20, Plain("access_keys"), Copied;
     /// `(account, access key id)` → nothing.
     ACCOUNT_KEYS = 21, Plain("account_keys"), Copied;
-    /// `(kind, name)` → one record of the scope [`cairn_types::records::OfStore`]. Empty in a format 1 store.
+    /// `(kind, name)` → one record of the scope [`cairn_types::records::OfStore`].
     STORE_SETTINGS = 33, Plain("store_settings"), Copied;
-    /// `(tenant, section, ...)` → [`cairn_types::records::EntityRecord`], and the indexes of those. Empty before format 4.
+    /// `(tenant, section, ...)` → [`cairn_types::records::EntityRecord`], and the indexes of those.
     ENTITIES = 47, Plain("entities"), Copied;
 
     /// `bucket` → [`cairn_types::records::BucketRecord`].
@@ -89,7 +89,7 @@ tables! {
     BUCKET_NAMES = 23, Plain("bucket_names"), Copied;
     /// `(account, bucket)` → nothing.
     ACCOUNT_BUCKETS = 24, Plain("account_buckets"), Copied;
-    /// `(bucket, kind)` → one record of [`cairn_types::records::BucketConfig`]. Empty in a format 1 store.
+    /// `(bucket, kind)` → one record of [`cairn_types::records::BucketConfig`].
     BUCKET_CONFIG = 32, Plain("bucket_config"), Copied;
     /// `bucket` → [`cairn_types::records::BucketTagsRecord`], if it was written in format 1.
     BUCKET_TAGS = 27, Plain("bucket_tags"), Copied;
@@ -165,7 +165,7 @@ tables! {
     LEASES = 29, Plain("leases"), Local;
     /// `name` → revision and text. State that gateways share, such as the store's identity.
     NOTES = 30, Plain("notes"), Local;
-    /// `(escaped name of a note, key)` → an entry of that note. Empty before format 3.
+    /// `(escaped name of a note, key)` → an entry of that note.
     NOTE_ENTRIES = 39, Plain("note_entries"), Local;
     /// `name` → a number of the whole catalog. A migration raises the target's counters and format instead of copying them.
     META = 26, Meta, Local;

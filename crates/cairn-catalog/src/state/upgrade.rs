@@ -1,7 +1,7 @@
 //! The store format, and the check that keeps newer records out of an older store (U1).
 
 use cairn_types::StoreFormat;
-use cairn_types::records::{EntityRecord, KeyDetails, KeyOrigin, Kind, OfStore, Registered, StorageClassRecord, VersionChange};
+use cairn_types::records::{Kind, VersionChange};
 
 use super::Command;
 use super::reader::{StateReader, rows_with_prefix};
@@ -13,6 +13,11 @@ use crate::{BucketSetting, CatalogError, CatalogResult, ChangeVersion, Configure
 pub(super) fn format(reader: &(impl StateReader + ?Sized)) -> CatalogResult<StoreFormat> {
     let stored = u32::try_from(meta(reader, META_FORMAT)?).unwrap_or(u32::MAX);
     Ok(StoreFormat(stored).max(StoreFormat::V1))
+}
+
+/// Returns a field of format 6 as it is stored. The previous release cannot decode it, and reads a sentence instead (U3).
+pub(super) fn typed_field<T>(transaction: &Transaction<'_>, field: Option<T>) -> CatalogResult<Option<T>> {
+    Ok(if field.is_some() && format(transaction)? >= StoreFormat::V6 { field } else { None })
 }
 
 /// Never lowers the format. The caller has raised the backend's fence first (U2).
@@ -39,19 +44,11 @@ pub(super) fn check(transaction: &Transaction<'_>, command: &Command) -> Catalog
     }
 }
 
-/// Of the kinds that a command writes, the one that needs the newest format; `None` if format 1 is enough.
+/// Of the kinds that a command writes, the one that needs the newest format; `None` if the oldest is enough.
 pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
     let kind = match command {
         Command::PutVersion(PutVersion { attributes, .. }) | Command::CopyVersion(CopyVersion { attributes, .. }) => {
             attributes.metadata.attributes.newest_added_kind()
-        }
-        Command::ChangeEntity(_) => Some(EntityRecord::KIND),
-        Command::CreateAccessKey(request) if request.details.origin != KeyOrigin::default() => Some(EntityRecord::KIND),
-        Command::UpdateAccessKey(request) if request.is_by_owner => Some(EntityRecord::KIND),
-        Command::CreateAccessKey(request) if !request.details.is_empty() => Some(KeyDetails::KIND),
-        Command::UpdateAccessKey(request) => {
-            let has_details = request.expires_wall.flatten().is_some() || request.last_used.is_some();
-            has_details.then_some(KeyDetails::KIND)
         }
         Command::CreateBucket(request) => request.config.iter().map(|change| change.kind).max_by_key(|kind| kind.since),
         Command::CreateUpload(request) => request.attributes.metadata.attributes.newest_added_kind(),
@@ -66,13 +63,7 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
             written.max_by_key(|kind| kind.since)
         }
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
-        Command::UpdateQueue(request) => super::changes::kind_of(request),
-        Command::SaveNoteEntries(_) => Some(super::notes::ENTRIES),
-        Command::AddTraffic(request) => Some(super::metering::kind_of_traffic(request)),
-        Command::AddSizes(samples) => Some(super::metering::kind_of_sizes(samples)),
-        Command::ExchangeDemand(_) => Some(super::metering::KIND),
-        Command::ConvertBlob(_) => Some(<StorageClassRecord as Registered<OfStore>>::KIND),
         _ => None,
     };
-    kind.filter(|kind| kind.since > StoreFormat::V1)
+    kind.filter(|kind| kind.since > StoreFormat::OLDEST)
 }

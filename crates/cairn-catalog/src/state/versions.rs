@@ -18,7 +18,7 @@ use cairn_types::records::{
     ObjectLock, OfVersion, Registered, Size, UsageRecord, VersionChange, VersionDetails, VersionRecord, VersionRow,
     VersionSummary, Versioning,
 };
-use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, StoreFormat, VersionId, WallTime};
+use cairn_types::{BucketId, CatalogTime, ObjectKey, VersionId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::blobs::{Content, check_encryption, commit_content, is_encrypted, release, share};
@@ -171,9 +171,9 @@ pub(super) fn text_bytes(key: &[u8], details: &VersionDetails) -> u64 {
     key.len() as u64 + Size::attributes(&details.metadata, &details.tags)
 }
 
-/// Changes [`UsageRecord::text_bytes`]. Older gateways can neither read nor maintain it (U1).
+/// Changes [`UsageRecord::text_bytes`].
 pub(super) fn count_text(transaction: &mut Transaction<'_>, bucket: BucketId, removed: u64, added: u64) -> CatalogResult<()> {
-    if removed == added || super::upgrade::format(transaction)? < StoreFormat::V4 {
+    if removed == added {
         return Ok(());
     }
     change_usage(transaction, bucket, |usage| usage.text_bytes = usage.text_bytes.saturating_sub(removed) + added)
@@ -298,11 +298,7 @@ impl Target {
         };
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock } = attributes;
         let now = transaction.now();
-        // Gateways from before format 3 compare the retain-until date with catalog time. If the wall clock is behind catalog
-        // time, they would end a default retention early, so its period then starts at catalog time.
-        let is_early_for_older =
-            settings.lock.is_some() && now.lead() > Now::TOLERANCE && super::upgrade::format(transaction)? < StoreFormat::V3;
-        let lock = ObjectLock::of_new(lock, settings.lock, if is_early_for_older { WallTime(now.catalog.0) } else { now.wall });
+        let lock = ObjectLock::of_new(lock, settings.lock, now.wall);
         let summary =
             VersionSummary { sequence, id, last_modified: now.wall, created: now.catalog, length, etag, checksum, storage_class };
         log(transaction, bucket, key.as_bytes(), event, changes::Subject::Written(&summary))?;

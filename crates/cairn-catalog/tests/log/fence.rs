@@ -33,18 +33,18 @@ fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
 
             world.take_offline(0);
             some_appends(&world, &process, 3).await;
-            process.store.raise_fence(StoreFormat::V2).await;
+            process.store.raise_fence(StoreFormat::OLDEST).await;
             world.end(process, true).await;
-            assert_eq!(formats(&world).await, [1, 2, 2]);
+            assert_eq!(formats(&world).await, [1, 5, 5]);
 
             // Only one of the two voters has the fence.
             let offline = world.take_offline(1);
             let process = start(&mut world).await;
-            assert_eq!(process.store.fence(), StoreFormat::V2);
+            assert_eq!(process.store.fence(), StoreFormat::OLDEST);
             world.disk.lift(offline);
             all_vote(&process.store).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(formats(&world).await, [2, 2, 2]);
+            assert_eq!(formats(&world).await, [5, 5, 5]);
         });
     }
 }
@@ -54,14 +54,14 @@ fn the_fence_is_durable_in_two_zones_and_reaches_the_third() {
 fn a_rebuilt_zone_gets_the_fence() {
     simulate(async {
         let (mut world, process) = new_store(1, 0).await;
-        process.store.raise_fence(StoreFormat::V2).await;
+        process.store.raise_fence(StoreFormat::OLDEST).await;
         world.end(process, true).await;
         world.wipe(2);
         let process = start(&mut world).await;
         while !matches!(inspect(&world.disk, &path(2)).await, Ok(Inspection::Identity(_))) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(formats(&world).await[2], 2);
+        assert_eq!(formats(&world).await[2], 5);
         all_vote(&process.store).await;
     });
 }
@@ -73,6 +73,6 @@ fn the_fence_needs_two_zones() {
         let (world, process) = new_store(1, 0).await;
         world.take_offline(0);
         world.take_offline(1);
-        assert!(tokio::time::timeout(Duration::from_secs(30), process.store.raise_fence(StoreFormat::V2)).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_secs(30), process.store.raise_fence(StoreFormat::OLDEST)).await.is_err());
     });
 }

@@ -30,7 +30,7 @@ struct Partition {
 
 impl Partition {
     async fn prepare() -> Self {
-        let cluster = Cluster::start(2).await;
+        let cluster = Cluster::start(5).await;
         for name in ["overwritten", "deleted"] {
             cluster.write(name).await.expect("a write");
         }

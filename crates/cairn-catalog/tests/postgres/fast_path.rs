@@ -199,6 +199,9 @@ async fn agrees_with_the_state_machine() {
         let worlds = twins.populate().await;
         let mut sources = Vec::<SourceVersion>::new();
         let mut uploads = Vec::<(UploadName, Vec<ListedPart>)>::new();
+        for catalog in [&twins.fast, &twins.reference] {
+            catalog.catalog.migrate_format().await.unwrap();
+        }
         for step in 0..400 {
             if step == 20 {
                 twins.raise_format().await;

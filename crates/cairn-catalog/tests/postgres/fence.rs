@@ -1,4 +1,4 @@
-//! U2 on PostgreSQL. These tests send the SQL that older gateways send; the upgrade suite runs the released binaries.
+//! U2 on PostgreSQL. These tests send the SQL that older gateways send; the suite `upgrade-latest` runs a released binary.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio_postgres::{Client, Error};
 use crate::common::{gateway, prepare, put};
 use crate::server::{Server, server};
 
-/// One connection of a format 1 or format 2 gateway.
+/// One connection of an older gateway.
 struct Older(Client);
 
 impl Older {
@@ -25,8 +25,8 @@ impl Older {
         Ok(self.0.query_one("INSERT INTO lanes (used_ms) SELECT catalog_ms FROM clock RETURNING id", &[]).await?.get(0))
     }
 
-    async fn create_format_2_lane(&self) -> Result<i64, Error> {
-        let insert = "INSERT INTO lanes (used_ms, format) SELECT catalog_ms, 2 FROM clock RETURNING id";
+    async fn create_format_5_lane(&self) -> Result<i64, Error> {
+        let insert = "INSERT INTO lanes (used_ms, format) SELECT catalog_ms, 5 FROM clock RETURNING id";
         Ok(self.0.query_one(insert, &[]).await?.get(0))
     }
 
@@ -63,46 +63,49 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
 
     let last_lease_began = Instant::now();
     older.heartbeat(lane).await.unwrap();
-    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     assert!(last_lease_began.elapsed() >= Duration::from_secs(4), "the format rose while the older gateway could still serve");
     assert_eq!(
         catalog.format_status().await.unwrap().fence,
-        Fence { oldest_allowed: StoreFormat::V2, has_older_gateways: false }
+        Fence { oldest_allowed: StoreFormat::OLDEST, has_older_gateways: false }
     );
     assert_eq!(code(older.heartbeat(lane).await), "CN002");
     assert_eq!(code(older.begin_commit(lane).await), "CN002");
     assert_eq!(code(older.create_lane().await), "CN006");
     // A format 1 gateway knows three migrations and checks this at start-up.
-    assert_eq!(older.required_schema_version().await, 6);
+    assert_eq!(older.required_schema_version().await, 9);
 
     catalog.commits().put_version(put(bucket, session, "after", 1, WriteCondition::None)).await.unwrap();
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss(), "deleting lanes must not look like lost commits (P5)");
 }
 
-/// U2: a store of either released format rises to format 3 in one step, which locks out release 0.2.0.
+/// U1: an old store rises only once its gateways have stopped. The previous release can then join, until the upgrade is finalized.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
-async fn format_3_locks_out_a_format_2_gateway() {
+async fn an_old_store_is_migrated_only_without_its_gateways() {
     let server = server();
-    let check = async |schema, from| {
-        let catalog = gateway(server.migrated(schema).await);
-        catalog.raise_format(from).await.unwrap();
-        let older = Older::connect(&server, schema).await;
-        let lane = older.create_format_2_lane().await.unwrap();
-        assert!(older.required_schema_version().await <= 6, "release 0.2.0 knows six migrations, and must still start");
-        assert_eq!(catalog.format_status().await.unwrap().fence, Fence { oldest_allowed: from, has_older_gateways: true });
+    let catalog = gateway(server.migrated("migrated").await);
+    let older = Older::connect(&server, "migrated").await;
+    let lane = older.create_lane().await.unwrap();
+    // The lane's last use stays recent, as that of a gateway that sends heartbeats.
+    older.0.execute("UPDATE lanes SET used_ms = 1::bigint << 60 WHERE id = $1", &[&lane]).await.unwrap();
+    let refused = catalog.migrate_format().await;
+    assert!(matches!(&refused, Err(CatalogError::Refused(why)) if why.contains("stop all gateways")), "{refused:?}");
+    let status = catalog.format_status().await.unwrap();
+    assert_eq!((status.format, status.fence.oldest_allowed), (StoreFormat::V1, StoreFormat::V1));
 
-        let last_lease_began = Instant::now();
-        older.heartbeat(lane).await.unwrap();
-        catalog.raise_format(StoreFormat::V3).await.unwrap();
-        assert!(last_lease_began.elapsed() >= Duration::from_secs(4), "the format rose while the older gateway could serve");
-        assert_eq!(catalog.format_status().await.unwrap().format, StoreFormat::V3);
-        assert_eq!(code(older.heartbeat(lane).await), "CN002");
-        assert_eq!(code(older.begin_commit(lane).await), "CN002");
-        assert_eq!(code(older.create_format_2_lane().await), "CN006");
-        assert_eq!(older.required_schema_version().await, 7);
-    };
-    tokio::join!(check("from_format_1", StoreFormat::V1), check("from_format_2", StoreFormat::V2));
+    older.heartbeat(lane).await.unwrap();
+    catalog.migrate_format().await.unwrap();
+    assert_eq!(catalog.format().await, Ok(StoreFormat::OLDEST));
+    assert_eq!(code(older.create_lane().await), "CN006");
+    let lane = older.create_format_5_lane().await.unwrap();
+    catalog.migrate_format().await.unwrap();
+    older.heartbeat(lane).await.unwrap();
+
+    catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
+    assert_eq!(code(older.heartbeat(lane).await), "CN002");
+    assert_eq!(code(older.create_format_5_lane().await), "CN006");
+    assert_eq!(older.required_schema_version().await, 15);
 }
 
 /// U2: a lane whose INSERT has not committed yet is invisible to the fence's DELETE, so the fence must wait for it.
@@ -114,12 +117,12 @@ async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
     let older = Older::connect(&server, "connecting").await;
     older.0.batch_execute("BEGIN").await.unwrap();
     let lane = older.create_lane().await.unwrap();
-    let blocked = catalog.raise_format(StoreFormat::V2).await;
+    let blocked = catalog.raise_format(StoreFormat::OLDEST).await;
     assert!(matches!(blocked, Err(CatalogError::Busy(_))), "{blocked:?}");
     let status = catalog.format_status().await.unwrap();
     assert_eq!((status.format, status.fence.oldest_allowed), (StoreFormat::V1, StoreFormat::V1));
     older.0.batch_execute("COMMIT").await.unwrap();
-    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     assert_eq!(code(older.heartbeat(lane).await), "CN002");
 }
 
@@ -129,9 +132,9 @@ async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
 async fn finalizing_again_restores_a_lost_fence() {
     let server = server();
     let catalog = gateway(server.migrated("unfenced").await);
-    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     let older = Older::connect(&server, "unfenced").await;
     older.0.batch_execute("UPDATE fence SET format = 1").await.unwrap();
-    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     assert_eq!(code(older.create_lane().await), "CN006");
 }

@@ -185,7 +185,7 @@ pub async fn assert_found(read: JoinHandle<CatalogResult<()>>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn the_most_advanced_standby_serves_reads_after_a_crash() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     let _behind = Suspended::receiver_of(&cluster.standbys[0]).await;
     cluster.write("second").await.expect("a write");
     cluster.manager.is_electing.store(true, Ordering::SeqCst);
@@ -218,7 +218,7 @@ async fn the_most_advanced_standby_serves_reads_after_a_crash() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn reads_wait_for_replay() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     let clients = [cluster.standbys[0].connect().await, cluster.standbys[1].connect().await];
     for client in &clients {
         client.batch_execute("SELECT pg_wal_replay_pause()").await.expect("a pause");
@@ -237,7 +237,7 @@ async fn reads_wait_for_replay() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn standbys_serve_reads_only_while_nothing_commits() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     cluster.manager.refuses_leases.store(true, Ordering::SeqCst);
     cluster.lease_lapses().await;
     assert_found(cluster.read("first")).await;
@@ -258,7 +258,7 @@ async fn standbys_serve_reads_only_while_nothing_commits() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn reads_continue_after_a_promotion_until_the_first_heartbeat() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     cluster.primary.crash();
     assert_found(cluster.read("first")).await;
     cluster.manager.refuses_leases.store(true, Ordering::SeqCst);
@@ -278,9 +278,9 @@ async fn reads_continue_after_a_promotion_until_the_first_heartbeat() {
 /// P6, P7, U2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
-async fn an_unfinalized_upgrade_disables_standby_reads_and_votes() {
+async fn an_old_format_disables_standby_reads_and_votes() {
     let cluster = Cluster::start(1).await;
-    assert!(cluster.catalog.machine().standby_reads_disabled().is_some_and(|reason| reason.contains("upgrade finalize")));
+    assert!(cluster.catalog.machine().standby_reads_disabled().is_some_and(|reason| reason.contains("being opened")));
     cluster.primary.crash();
     assert_waits(&mut cluster.read("first"), "a gateway of 0.1.0 may be running").await;
     assert_eq!(cluster.manager.releases.load(Ordering::SeqCst), 0);
@@ -290,7 +290,7 @@ async fn an_unfinalized_upgrade_disables_standby_reads_and_votes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn a_returning_primary_shows_what_was_read_from_a_standby() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     let receivers = [Suspended::receiver_of(&cluster.standbys[0]).await, Suspended::receiver_of(&cluster.standbys[1]).await];
     let write = cluster.write("second");
     let backend = Suspended::on(&cluster.primary, "wait_event = 'SyncRep' AND query LIKE '%put_version%'").await;
@@ -310,7 +310,7 @@ async fn a_returning_primary_shows_what_was_read_from_a_standby() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     let receivers = [Suspended::receiver_of(&cluster.standbys[0]).await, Suspended::receiver_of(&cluster.standbys[1]).await];
     cluster.lease_lapses().await;
     cluster.manager.refuses_leases.store(true, Ordering::SeqCst);
@@ -325,7 +325,7 @@ async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn other_replication_clients_do_not_disable_standby_reads() {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start(5).await;
     let primary = &cluster.primary;
     let machine = cluster.catalog.machine();
     let observer = primary.connect().await;

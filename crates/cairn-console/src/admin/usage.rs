@@ -30,7 +30,7 @@ pub async fn operator_keys(administrator: &Administrator<'_>, tenant: &str) -> O
 /// The Bucket resource that one of the operator's keys names for this bucket.
 pub fn resource(bucket: &str, operator_keys: &[Key]) -> Option<String> {
     let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == Some(bucket));
-    operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned)
+    operator_keys.iter().filter(opens).find_map(keys::resource)
 }
 
 pub fn row(bucket: Bucket, operator_keys: &[Key]) -> impl Values + use<> {

@@ -45,9 +45,9 @@ impl ClusterRecordStore for ClusterRecord {
     fn load(&self, from: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
         Box::pin(async move {
             let request = CLUSTER.of(&self.subject).entries((&*self.catalog).into(), &[], &from, PAGE);
-            let Entries { revision, value, page, is_supported, .. } = self.track(request).await?;
+            let Entries { revision, value, page, .. } = self.track(request).await?;
             let head = value.map(|head| (revision, head));
-            Ok(StoredPage { head, entries: page.entries, is_truncated: page.is_truncated, takes_entries: is_supported })
+            Ok(StoredPage { head, entries: page.entries, is_truncated: page.is_truncated, takes_entries: true })
         })
     }
 

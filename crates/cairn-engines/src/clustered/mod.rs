@@ -186,6 +186,8 @@ impl Site {
             membership::join(first, member.number, membership::StoreCatalog { catalog: &*catalog, store }).await?;
             minimum = incarnations_of(&with_retries("cannot read the zones' incarnations", || member.first.zones()).await?);
         }
+        // This cannot be undone, so it follows the checks that the database belongs to the store.
+        with_retries("cannot migrate the catalog database", || catalog.migrate_format()).await?;
         with_retries("cannot check where the catalog was served", || origin::check(&catalog, &*environment.random)).await?;
         let incarnations = incarnations_of(&initial_incarnations(&*catalog, minimum).await?);
         Ok(CheckedDatabase { catalog, store, incarnations })

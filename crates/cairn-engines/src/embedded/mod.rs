@@ -12,11 +12,11 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::Limits;
 use cairn_catalog::embedded::keyvalue::KeyValueEngine;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
 use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
+use cairn_catalog::{Limits, ListAfter};
 use cairn_disk::Environment;
 use cairn_jobs::{Registration, Runner};
 use cairn_replica::Replicator;
@@ -110,6 +110,10 @@ impl Engines {
             let opening = async {
                 let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await?;
                 let catalog = Arc::new(LogCatalog::new(machine));
+                // A catalog without tenants is new. It gets its format from the gateway, the restore or the migration that fills it.
+                if !catalog.list_tenants(ListAfter { after: None, limit: 1 }).await?.entries.is_empty() {
+                    catalog.migrate_format().await?;
+                }
                 origin::check(&catalog, &*environment.random).await.map(|()| catalog)
             };
             let catalog = match opening.await {

@@ -121,6 +121,8 @@ impl Backup {
         let session = storage.session().await?;
         import(Target { store, session: &session }, vec![ImportedRow::Numbers(numbers)]).await?;
         let findings = self.read(Some(store), skips_damage, &mut progress).await?;
+        // Only now, because the rise from an old format depends on the restored buckets (U1).
+        store.raise_format(StoreFormat::OLDEST).await?;
         self.restore_classes(store).await?;
         // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
         storage.change(|catalog| catalog.note_restored()).await?;
@@ -134,8 +136,8 @@ impl Backup {
         for class in self.manifest.erasure_coded_classes.iter().flatten() {
             let record = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: class.accepts_shared_disks };
             match store.put_setting(Author::SETUP, &class.name, &record, SettingCondition::Absent).await {
-                // An administrator's setting overrides the options, and an older format has no erasure coding (U1).
-                Ok(()) | Err(StoreError::PreconditionFailed | StoreError::UpgradeRequired(_)) => {}
+                // An administrator's setting overrides the options.
+                Ok(()) | Err(StoreError::PreconditionFailed) => {}
                 Err(error) => return Err(error.into()),
             }
         }

@@ -175,7 +175,7 @@ async fn a_key_keeps_its_scope_through_a_new_master_key_and_a_migration() {
     use cairn_types::records::{KeyDetails, KeyScopeRecord};
 
     let world = World::new().await;
-    world.store.raise_format(cairn_types::StoreFormat::V2).await.unwrap();
+    world.store.raise_format(cairn_types::StoreFormat::OLDEST).await.unwrap();
     let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"*"}}"#.to_owned();
     let scope = KeyScopeRecord { prefix: Some("a/".to_owned()), no_delete: true, deletable_prefix: None, policy: Some(policy) };
     let details = KeyDetails { own_buckets: true, scope, expires_wall: Some(cairn_types::WallTime(7)), ..KeyDetails::default() };

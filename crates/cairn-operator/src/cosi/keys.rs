@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use cairn_types::BucketName;
+use cairn_types::records::KeyIssuer;
+use cairn_types::{BucketName, sentences};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, DynamicObject, ListParams, ObjectMeta, PostParams};
@@ -43,32 +44,33 @@ const CONCURRENCY: usize = 16;
 pub struct Grant {
     tenant: String,
     account: String,
-    /// The key's description in the gateway. It is a stored format.
-    description: String,
+    issuer: KeyIssuer,
 }
 
 impl Grant {
     pub fn new(tenant: String, bucket: &BucketId, account: &str) -> Self {
-        Self { tenant, account: account.to_owned(), description: format!("COSI {bucket} ({account})") }
+        let issuer = KeyIssuer::Cosi { bucket: bucket.to_string(), account: account.to_owned() };
+        Self { tenant, account: account.to_owned(), issuer }
     }
 
     /// Reads the metadata that [`Self::metadata`] wrote.
     fn of_secret(secret: &ObjectMeta) -> Option<Self> {
         let annotation = |name: &str| secret.annotations.as_ref()?.get(name).cloned();
         let account = secret.labels.as_ref()?.get(ACCOUNT)?.clone();
-        let grant = Self { tenant: annotation(TENANT)?, account, description: annotation(DESCRIPTION)? };
-        (secret.name == Some(grant.secret_name())).then_some(grant)
+        let grant =
+            Self { tenant: annotation(TENANT)?, account, issuer: sentences::described_issuer(&annotation(DESCRIPTION)?, None) };
+        (matches!(grant.issuer, KeyIssuer::Cosi { .. }) && secret.name == Some(grant.secret_name())).then_some(grant)
     }
 
     fn secret_name(&self) -> String {
-        format!("cosi-key-{}", hex::encode(&Sha256::digest(format!("{}\n{}", self.tenant, self.description))[..16]))
+        format!("cosi-key-{}", hex::encode(&Sha256::digest(format!("{}\n{}", self.tenant, self.issuer.description()))[..16]))
     }
 
     fn metadata(&self, driver: &str) -> ObjectMeta {
         ObjectMeta {
             name: Some(self.secret_name()),
             labels: Some(map([(DRIVER, driver), (ACCOUNT, &self.account)])),
-            annotations: Some(map([(TENANT, &self.tenant), (DESCRIPTION, &self.description)])),
+            annotations: Some(map([(TENANT, &self.tenant), (DESCRIPTION, &self.issuer.description())])),
             ..ObjectMeta::default()
         }
     }
@@ -87,7 +89,7 @@ impl Driver {
         permissions: &Permissions,
     ) -> Result<Credentials, Status> {
         let credentials = self.stored_credentials(grant).await?;
-        let keys = self.gateway.keys(&grant.tenant, &grant.description).await?;
+        let keys = self.gateway.keys(&grant.tenant, &grant.issuer.description()).await?;
         let (stored, others): (Vec<Key>, _) = keys.into_iter().partition(|key| key.access_key_id == credentials.access_key_id);
         // These belong to a Secret that was lost.
         for key in others {
@@ -100,7 +102,7 @@ impl Driver {
                 "the key {} of this access is disabled, has expired or has other permissions. Create another BucketAccess",
                 key.access_key_id
             ))),
-            None => match self.gateway.import_key(&grant.tenant, bucket, permissions, &grant.description, &credentials).await {
+            None => match self.gateway.import_key(&grant.tenant, bucket, permissions, grant.issuer.clone(), &credentials).await {
                 // A concurrent call may have imported it.
                 Ok(()) | Err(GatewayError::Exists(_)) => Ok(credentials),
                 Err(GatewayError::InUse(_)) => Err(Code::FailedPrecondition.because(format!(
@@ -143,9 +145,9 @@ impl Driver {
 
     /// Revokes the grant's key. Succeeds if it does not exist.
     pub async fn revoke_key(&self, grant: &Grant) -> Result<(), Status> {
-        for key in self.gateway.keys(&grant.tenant, &grant.description).await? {
+        for key in self.gateway.keys(&grant.tenant, &grant.issuer.description()).await? {
             self.gateway.revoke_key(&key.access_key_id).await?;
-            tracing::info!(key = key.access_key_id, description = key.description, "revoked an access");
+            tracing::info!(key = key.access_key_id, description = key.issuer.description(), "revoked an access");
         }
         Ok(())
     }
@@ -240,7 +242,7 @@ mod tests {
     #[test]
     fn secret_identifies_its_grant() {
         let grant = Grant::new("shop.prod".to_owned(), &"shop/photos".parse().unwrap(), "ba-1");
-        assert_eq!(grant.description, "COSI shop/photos (ba-1)");
+        assert_eq!(grant.issuer.description(), "COSI shop/photos (ba-1)");
         let mut metadata = grant.metadata("cairn.objectstorage.k8s.io");
         assert_eq!(Grant::of_secret(&metadata), Some(grant));
         // An empty description would select every key of the tenant.

@@ -2,8 +2,9 @@
 
 use cairn_admin_api::{self as api, NewKey, endpoints};
 use cairn_types::BucketName;
+use cairn_types::records::KeyIssuer;
 
-use super::client::{found, grant_and_scope, in_tenant, key, new_key};
+use super::client::{found, grant_and_scope, in_tenant, key};
 use super::{Credentials, Gateway, GatewayError, GatewayResult, Key, Permissions};
 use crate::configuration::Applied;
 
@@ -16,7 +17,7 @@ pub enum Presence {
     Deleted,
     /// The key with this ID has another secret or tenant.
     Foreign,
-    /// The tenant has this key. Its description is empty unless a manifest has issued it.
+    /// The tenant has this key. It has no issuer unless a manifest has issued it.
     Present { key: Key, was_declared: bool },
 }
 
@@ -76,7 +77,7 @@ impl Gateway {
         Ok(match found {
             Some(mut found) if has_secret && found.tenant == tenant => {
                 if !was_declared || was_adopted {
-                    found.description.clear();
+                    found.managed_by = Some(api::ManagedBy::Administrator);
                 }
                 Presence::Present { key: key(found, &self.now()), was_declared }
             }
@@ -86,8 +87,8 @@ impl Gateway {
         })
     }
 
-    /// Whether a manifest has created the key, and so has written its description. The description alone proves nothing,
-    /// because a tenant can choose a key's description. A tenant cannot choose its ID.
+    /// Whether a manifest has created the key. In store format 5, its issuer is only a description, which an administrator can
+    /// choose.
     pub(crate) async fn is_issued(&self, id: &str) -> GatewayResult<bool> {
         let credentials = Credentials { access_key_id: id.to_owned(), secret_access_key: "not-compared".to_owned() };
         let found = self.admin.call(endpoints::CheckDeclaredKey((&credentials).into())).await?;
@@ -100,11 +101,12 @@ impl Gateway {
         tenant: &str,
         bucket: &BucketName,
         permissions: &Permissions,
-        description: &str,
+        issuer: KeyIssuer,
         credentials: &Credentials,
     ) -> GatewayResult<()> {
         let credentials = Some(credentials.into());
-        self.change(endpoints::DeclareKey(NewKey { credentials, ..new_key(tenant, bucket, permissions, description) })).await
+        self.change(endpoints::DeclareKey(NewKey { credentials, ..self.new_key(tenant, bucket, permissions, issuer).await? }))
+            .await
     }
 
     pub(crate) async fn disable_key(&self, id: &str) -> GatewayResult<()> {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use cairn_config::command::quoted;
 use cairn_disk::Random;
+use cairn_types::records::KeyIssuer;
 
 use super::declared::Declared;
 use super::key_files::KeyFiles;
@@ -18,14 +19,9 @@ use crate::credentials::users;
 use crate::gateway::{Access, Credentials, Gateway, GatewayResult, Key, Permissions, Presence};
 use crate::secrets::credentials_name;
 
-/// The start of the description of every key that a manifest has issued.
-pub const DESCRIPTION_START: &str = "Manifest (";
-
 /// Why a key of a user who is still in the manifest is deleted.
 const OUTDATED: &str = "its permissions differ from the manifest's, or have ended";
 const REPLACED: &str = "the Secret has another key";
-/// The end of the description of a key from a Secret.
-const FIXED: &str = ", fixed";
 
 /// Whom a key was issued for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,22 +31,11 @@ pub struct Holder<'a> {
     is_fixed: bool,
 }
 
-impl Holder<'_> {
-    /// The key's description. It is a stored format, which [`holder`] parses.
-    fn description(self) -> String {
-        let user = self.user.map_or_default(|user| format!(", user {user}"));
-        format!("{DESCRIPTION_START}{}){user}{}", self.bucket, if self.is_fixed { FIXED } else { "" })
-    }
-}
-
-/// Parses a key's description. Anyone who can create a key can forge such a description, but the keys in [`super::run::Tenant`]
-/// and [`Presence`] have only genuine ones.
+/// Whom a manifest has issued the key for. In store format 5, a store administrator can forge that with a description, but the
+/// keys in [`super::run::Tenant`] and [`Presence`] are genuine.
 pub fn holder(key: &Key) -> Option<Holder<'_>> {
-    let (bucket, rest) = key.description.strip_prefix(DESCRIPTION_START)?.split_once(')')?;
-    let is_fixed = rest.ends_with(FIXED);
-    let rest = rest.strip_suffix(FIXED).unwrap_or(rest);
-    let user = if rest.is_empty() { None } else { Some(rest.strip_prefix(", user ")?) };
-    Some(Holder { bucket, user, is_fixed })
+    let KeyIssuer::Manifest { bucket, user, is_fixed } = &key.issuer else { return None };
+    Some(Holder { bucket, user: user.as_deref(), is_fixed: *is_fixed })
 }
 
 /// Whether the key is from a Secret, and is not being rotated out.
@@ -299,8 +284,8 @@ impl Keys<'_> {
     async fn declare(&self, user: &User<'_>, key: &Credentials) -> Result<(), String> {
         let Manifest { tenant, name: bucket, .. } = self.manifest;
         let is_fixed = self.manifest.fixed_key(user.name).is_some();
-        let description = Holder { bucket: user.bucket, user: user.name, is_fixed }.description();
-        self.run.gateway.declare_key(tenant, bucket, user.permissions, &description, key).await.map_err(|error| error.to_string())
+        let issuer = KeyIssuer::Manifest { bucket: user.bucket.to_owned(), user: user.name.map(str::to_owned), is_fixed };
+        self.run.gateway.declare_key(tenant, bucket, user.permissions, issuer, key).await.map_err(|error| error.to_string())
     }
 
     /// Fails with `cause`. A starting gateway only reports the cause as skipped, because an administrator must decide what to do.
@@ -546,26 +531,12 @@ mod tests {
 
     fn key(id: &str, permissions: Permissions) -> Key {
         let grant = Some(("photos".to_owned(), permissions));
-        Key { access_key_id: id.to_owned(), description: "Manifest (photos)".to_owned(), enabled: true, expires: false, grant }
+        let issuer = KeyIssuer::Manifest { bucket: "photos".to_owned(), user: None, is_fixed: false };
+        Key { access_key_id: id.to_owned(), issuer, enabled: true, expires: false, grant }
     }
 
     fn present(key: &Key) -> Presence {
         Presence::Present { key: key.clone(), was_declared: true }
-    }
-
-    #[test]
-    fn a_description_names_its_holder() {
-        for (user, is_fixed, text) in [
-            (None, false, "Manifest (photos)"),
-            (None, true, "Manifest (photos), fixed"),
-            (Some("fixed"), false, "Manifest (photos), user fixed"),
-            (Some("reader"), true, "Manifest (photos), user reader, fixed"),
-        ] {
-            let expected = Holder { bucket: "photos", user, is_fixed };
-            assert_eq!(expected.description(), text);
-            assert_eq!(holder(&Key { description: text.to_owned(), ..key("a", READ) }), Some(expected));
-        }
-        assert_eq!(holder(&Key { description: "Manifest (photos) backup".to_owned(), ..key("a", READ) }), None);
     }
 
     #[test]

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use cairn_admin_api::{self as api, FailureCode, endpoints};
 use cairn_disk::{Environment, Random};
-use cairn_types::StoreFormat;
+use cairn_types::sentences;
 use futures::{StreamExt as _, stream};
 
 use super::access::Clients;
 use super::buckets::Plan;
 use super::declared::{Declared, is_in_trash};
-use super::keys::{DESCRIPTION_START, Keys, holder};
+use super::keys::{Keys, holder};
 use super::outcome::{Action, Change, Outcome};
 use super::withdraw::Withdrawal;
 use super::{CONCURRENCY, Manifest, Stage, key_files};
@@ -73,7 +73,7 @@ impl Tenant {
     async fn read_for(gateway: &Gateway, name: &str, is_wanted: impl Fn(&str) -> bool) -> GatewayResult<Self> {
         let Some(found) = gateway.tenant(name).await? else { return Ok(Self::default()) };
         let mut keys = BTreeMap::<_, Vec<_>>::new();
-        for key in gateway.keys(name, DESCRIPTION_START).await? {
+        for key in gateway.keys(name, sentences::MANIFEST).await? {
             if let Some(bucket) = holder(&key).map(|holder| holder.bucket.to_owned())
                 && is_wanted(&bucket)
                 && gateway.is_issued(&key.access_key_id).await?
@@ -98,9 +98,6 @@ pub async fn apply(
     mut report: impl FnMut(Outcome),
 ) -> Result<(), api::Failure> {
     let api::S3Endpoint { url, region } = gateway.admin.call(endpoints::GetS3Endpoint()).await?;
-    if gateway.admin.call(endpoints::GetUpgrade()).await?.format < StoreFormat::V5.0 {
-        return Err(api::Failure::invalid("Manifests need store format 5. Run `cairn admin upgrade finalize-format` first."));
-    }
     let writes_files = mode != Mode::Preview && manifests.iter().any(Manifest::needs_files);
     let lock = match directory {
         Some(directory) if writes_files => key_files::lock(directory)

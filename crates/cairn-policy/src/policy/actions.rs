@@ -2,8 +2,6 @@
 
 use std::sync::LazyLock;
 
-use cairn_types::StoreFormat;
-
 use super::action_names::ActionNames;
 use super::message::{quote, unknown};
 use super::pattern::Pattern;
@@ -26,8 +24,8 @@ const UNCHECKED: &str = "
     s3:ListStorageLensConfigurations s3:GetStorageLensDashboard s3:GetStorageLensConfigurationTagging
     s3:PutStorageLensConfigurationTagging s3:DeleteStorageLensConfigurationTagging";
 
-/// More such actions, which a gateway of store format 4 rejects.
-const FORMAT_5_UNCHECKED: &str = "
+/// More such actions. One [`ActionNames`] cannot hold both lists.
+const MORE_UNCHECKED: &str = "
     s3:GetDataAccess s3:CreateAccessGrant s3:GetAccessGrant s3:DeleteAccessGrant s3:ListAccessGrants s3:ListCallerAccessGrants
     s3:CreateAccessGrantsInstance s3:GetAccessGrantsInstance s3:GetAccessGrantsInstanceForPrefix s3:DeleteAccessGrantsInstance
     s3:ListAccessGrantsInstances s3:GetAccessGrantsInstanceResourcePolicy s3:PutAccessGrantsInstanceResourcePolicy
@@ -48,27 +46,25 @@ const FORMAT_5_UNCHECKED: &str = "
     s3:AllowVendedLogDeliveryForResource";
 
 fn unchecked<'a>() -> impl Iterator<Item = &'a str> {
-    UNCHECKED.split_whitespace().chain(FORMAT_5_UNCHECKED.split_whitespace())
+    UNCHECKED.split_whitespace().chain(MORE_UNCHECKED.split_whitespace())
 }
 
 /// The bit of each name is that of its action.
 static CHECKED_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(Action::ALL.iter().map(|action| action.name())));
 static UNCHECKED_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(UNCHECKED.split_whitespace()));
-static FORMAT_5_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(FORMAT_5_UNCHECKED.split_whitespace()));
+static MORE_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(MORE_UNCHECKED.split_whitespace()));
 
 /// What the S3 actions of a statement's `Action` or `NotAction` come to.
 pub(super) struct Parsed {
     /// The actions that the statement covers.
     pub set: u128,
-    /// The oldest store format whose gateways know an action that each pattern matches.
-    pub since: StoreFormat,
     /// Whether a pattern matches only actions that Cairn never checks.
     pub names_unchecked: bool,
 }
 
 /// Each pattern must match some action of S3.
 pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<Parsed, String> {
-    let mut parsed = Parsed { set: 0, since: StoreFormat::V2, names_unchecked: false };
+    let mut parsed = Parsed { set: 0, names_unchecked: false };
     for &text in patterns {
         let lower = text.to_ascii_lowercase();
         if lower != "*" && !lower.starts_with("s3:") {
@@ -80,11 +76,8 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<Parsed, Strin
         let bits = CHECKED_NAMES.matching(text);
         parsed.set |= bits;
         parsed.names_unchecked |= bits == 0;
-        if bits == 0 && UNCHECKED_NAMES.matching(text) == 0 {
-            if FORMAT_5_NAMES.matching(text) == 0 {
-                return Err(unknown("action", text, Action::ALL.iter().map(|action| action.name()).chain(unchecked())));
-            }
-            parsed.since = StoreFormat::V5;
+        if bits == 0 && UNCHECKED_NAMES.matching(text) == 0 && MORE_NAMES.matching(text) == 0 {
+            return Err(unknown("action", text, Action::ALL.iter().map(|action| action.name()).chain(unchecked())));
         }
     }
     Ok(if is_negated { Parsed { set: !parsed.set, ..parsed } } else { parsed })

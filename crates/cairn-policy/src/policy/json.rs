@@ -26,16 +26,6 @@ impl Json {
         }
     }
 
-    /// Whether any key or string, in lower case, passes the test.
-    pub fn has_text(&self, test: &impl Fn(&str) -> bool) -> bool {
-        match self {
-            Self::Null | Self::Scalar(_) => false,
-            Self::String(text) => test(&text.to_ascii_lowercase()),
-            Self::Array(items) => items.iter().any(|item| item.has_text(test)),
-            Self::Object(members) => members.iter().any(|(name, value)| test(&name.to_ascii_lowercase()) || value.has_text(test)),
-        }
-    }
-
     /// The value of `element` as one or more strings.
     pub fn strings(&self, element: &str) -> Result<Vec<&str>, String> {
         let strings = self.items().iter().map(|item| if let Self::String(text) = item { Some(text.as_str()) } else { None });

@@ -121,10 +121,6 @@ pub(super) const KEYS: &[(&str, Key)] = &[
     ("aws:ResourceOrgID", Key::Absent),
     ("aws:MultiFactorAuthPresent", Key::Absent),
     ("aws:MultiFactorAuthAge", Key::Absent),
-];
-
-/// The keys that a gateway of store format 2 rejects.
-pub(super) const FORMAT_3_KEYS: &[(&str, Key)] = &[
     ("s3:ObjectCreationOperation", Key::Parameter(Parameter::ObjectCreation)),
     ("s3:x-amz-bucket-namespace", Key::Header("x-amz-bucket-namespace")),
     ("aws:SourceOrgPaths", Key::AwsOrigin),
@@ -136,10 +132,8 @@ pub(super) const FORMAT_3_KEYS: &[(&str, Key)] = &[
     ("aws:CalledViaFirst", Key::Absent),
     ("aws:CalledViaLast", Key::Absent),
     ("s3:AccessGrantsInstanceArn", Key::Absent),
+    ("aws:TokenIssueTime", Key::TokenIssueTime),
 ];
-
-/// The keys that a gateway of store format 3 rejects.
-pub(super) const FORMAT_4_KEYS: &[(&str, Key)] = &[("aws:TokenIssueTime", Key::TokenIssueTime)];
 
 /// The families of operators that need a key of their own type. String operators accept every key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,15 +155,14 @@ pub(super) enum Value<'a> {
 impl Key {
     /// Names are case-insensitive.
     pub fn parse(name: &str) -> Result<Self, String> {
-        let keys = || KEYS.iter().chain(FORMAT_3_KEYS).chain(FORMAT_4_KEYS);
         let found = match name.split_once('/') {
             Some((_, "")) => None,
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:ExistingObjectTag") => Some(Self::ExistingTag(tag.into())),
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:RequestObjectTag") => Some(Self::RequestTag(tag.into())),
             Some((family, tag)) if family.eq_ignore_ascii_case("aws:PrincipalTag") => Some(Self::PrincipalTag(tag.into())),
-            _ => keys().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, key)| key.clone()),
+            _ => KEYS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, key)| key.clone()),
         };
-        found.ok_or_else(|| unknown("condition key", name, keys().map(|(known, _)| *known)))
+        found.ok_or_else(|| unknown("condition key", name, KEYS.iter().map(|(known, _)| *known)))
     }
 
     pub fn has_type(&self, value_type: ValueType) -> bool {

@@ -1,10 +1,7 @@
 //! The policy grammar. Each error is a sentence for the policy's author.
 
-use cairn_types::StoreFormat;
-
 use super::binding::Holders;
 use super::json::{self, Json, Members};
-use super::key::{FORMAT_3_KEYS, FORMAT_4_KEYS, Key};
 use super::message::{quote, unknown};
 use super::own_keys::OwnKeys;
 use super::pattern::PatternParser;
@@ -16,8 +13,8 @@ use crate::Action;
 const STATEMENT_ELEMENTS: &[&str] =
     &["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
 
-/// Parses a policy, and returns the store format that it needs. If `bucket` is set, every resource must be in that bucket.
-pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<(Vec<Statement>, StoreFormat), String> {
+/// Parses a policy. If `bucket` is set, every resource must be in that bucket.
+pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Vec<Statement>, String> {
     let bytes =
         if text.len() <= Policy::BYTES_MAX { text.len() } else { json::without_white_space(text).map(char::len_utf8).sum() };
     if bytes > Policy::BYTES_MAX {
@@ -56,8 +53,7 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
     {
         return Err(in_document(format!("two statements have the Sid {}", quote(sid))));
     }
-    let since = items.iter().map(format_of).chain(statements.iter().map(|statement| statement.since)).max();
-    Ok((statements, since.unwrap_or(StoreFormat::V2)))
+    Ok(statements)
 }
 
 /// Adds the statement's number, its `Sid` and the line in the policy's `text` to a problem.
@@ -76,24 +72,6 @@ fn in_statement(text: &str, index: usize, members: &Members, problem: &str) -> S
 fn repeated_sid(statements: &[Statement]) -> Option<&str> {
     let mut seen = std::collections::BTreeSet::new();
     statements.iter().filter_map(|statement| statement.sid.as_deref()).find(|sid| !seen.insert(*sid))
-}
-
-/// The format that a valid statement needs for an action of another service, or for a key in a condition or a variable.
-fn format_of(statement: &Json) -> StoreFormat {
-    let Json::Object(members) = statement else { return StoreFormat::V2 };
-    let has = |value: &Json, keys: &[(&str, Key)]| {
-        value.has_text(&|text| {
-            text.contains(':')
-                && keys.iter().any(|(name, _)| name.len() <= text.len() && text.contains(&name.to_ascii_lowercase()))
-        })
-    };
-    let formats = members.iter().filter_map(|(element, value)| match element.as_str() {
-        "Action" | "NotAction" => value.has_text(&|action| actions::other_service(action).is_some()).then_some(StoreFormat::V3),
-        "Resource" | "NotResource" | "Condition" if has(value, FORMAT_4_KEYS) => Some(StoreFormat::V4),
-        "Resource" | "NotResource" | "Condition" => has(value, FORMAT_3_KEYS).then_some(StoreFormat::V3),
-        _ => None,
-    });
-    formats.max().unwrap_or(StoreFormat::V2)
 }
 
 fn statement(
@@ -119,7 +97,7 @@ fn statement(
     let (of_others, of_s3): (Vec<&str>, Vec<_>) =
         named.values.iter().copied().partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
     of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
-    let actions::Parsed { set: actions, mut since, names_unchecked } = actions::parse(&of_s3, is_negated)?;
+    let actions::Parsed { set: actions, names_unchecked } = actions::parse(&of_s3, is_negated)?;
     let actions =
         if effect == Effect::Allow { actions::mark_named_hold(actions::limit_allowed(actions, &of_s3), &of_s3) } else { actions };
 
@@ -132,7 +110,7 @@ fn statement(
     if of_s3.is_empty() && actions == 0 && own_keys.is_none() {
         // The statement applies to no request, and its resources and condition keys are those of other services.
         let resources = Selection { values: Vec::new(), is_negated: false };
-        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new(), since, holders });
+        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new(), holders });
     }
     if !of_others.is_empty() || own_keys.is_some() {
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
@@ -140,14 +118,13 @@ fn statement(
     // A resource that Cairn lacks, such as an access point, is accepted only beside an action that Cairn never checks.
     if kind != PolicyKind::Bucket && resources.iter().copied().any(resource::is_lacking) && names_unchecked {
         resources.retain(|text| !resource::is_lacking(text));
-        since = StoreFormat::V5;
     }
     let resources = resources.into_iter().map(|text| Resource::parse(text, kind, bucket, patterns));
     let resources = Selection { values: resources.collect::<Result<Vec<_>, _>>()?, is_negated };
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
 
-    let statement = Statement { sid, effect, actions, principals, resources, own_keys, conditions, since, holders };
+    let statement = Statement { sid, effect, actions, principals, resources, own_keys, conditions, holders };
     check_can_apply(&statement, bucket)?;
     Ok(statement)
 }

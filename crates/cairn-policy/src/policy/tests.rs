@@ -137,7 +137,6 @@ fn actions_of_other_services_have_no_effect_and_hide_no_mistake() {
         (json!({"Effect": "Deny", "Action": ["iam:*", "kms:ScheduleKeyDeletion"]}), [false, false]),
     ] {
         let policy = narrowing(&changes).unwrap();
-        assert_eq!(policy.stored_kind().since, StoreFormat::V3, "{changes}");
         let mut case = guest().signed(GUEST, Authority::Grants(Some(crate::Access::Write)));
         case.scope.policy = Some(policy.into());
         assert_eq!([GetObject, PutObject].map(|action| case.allows(action, "k")), expected, "{changes}");
@@ -233,17 +232,18 @@ fn identity_policy(changes: &Value) -> Policy {
     Policy::parse(&document(&statement), PolicyKind::Identity).unwrap()
 }
 
-/// U1.
 #[test]
-fn actions_of_features_that_cairn_lacks_need_the_format_that_knows_them() {
+fn actions_of_features_that_cairn_lacks_are_accepted() {
     let access_point = "arn:aws:s3:us-east-1:111122223333:accesspoint/web";
-    for (changes, expected) in [
-        (json!({"Action": ["s3:GetObject", "s3:GetDataAccess", "s3:ListAccessGrants"]}), StoreFormat::V5),
-        (json!({"Action": null, "NotAction": "s3:GetMultiRegion*"}), StoreFormat::V5),
-        (json!({"Action": ["s3:GetAccessPoint", "s3:GetObject"], "Resource": [access_point, ALL_RESOURCES[1]]}), StoreFormat::V5),
-        (json!({"Action": ["s3:Get*", "s3:*MultiRegion*"]}), StoreFormat::V2),
+    for changes in [
+        json!({"Action": ["s3:GetObject", "s3:GetDataAccess", "s3:ListAccessGrants"]}),
+        json!({"Action": null, "NotAction": "s3:GetMultiRegion*"}),
+        json!({"Action": ["s3:GetAccessPoint", "s3:GetObject"], "Resource": [access_point, ALL_RESOURCES[1]]}),
+        json!({"Action": ["s3:Get*", "s3:*MultiRegion*"]}),
     ] {
-        assert_eq!(identity_policy(&changes).stored_kind().since, expected, "{changes}");
+        let mut case = guest().signed(GUEST, Authority::Grants(Some(crate::Access::Write)));
+        case.scope.policy = Some(identity_policy(&changes).into());
+        assert!(case.allows(GetObject, "k"), "{changes}");
     }
 }
 
@@ -541,7 +541,7 @@ fn the_reference_page_is_current() {
             if is_bucket_policy { Policy::parse_bucket_policy(text, "assets") } else { Policy::parse(text, PolicyKind::Key) };
         assert_eq!(parsed.err(), None, "{text}");
     }
-    for (name, _) in key::KEYS.iter().chain(key::FORMAT_3_KEYS) {
+    for (name, _) in key::KEYS {
         assert!(PAGE.contains(&format!("`{name}`")), "{name} is not documented");
     }
 }

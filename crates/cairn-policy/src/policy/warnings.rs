@@ -88,7 +88,7 @@ impl Policy {
         let why = match named {
             None => "no AWS service sends requests to Cairn",
             Some(_) if would_match(self.binding.as_ref().map_or(0, |binding| binding.tick), &statement.holders) => {
-                "the tenant's name did not count there when the policy was set. Finalize any upgrade, and set the policy again"
+                "the tenant's name did not count there when the policy was set. Set the policy again"
             }
             Some(named) if would_match(u64::MAX, &Holders::default()) => {
                 let holder = if matches!(named, Named::Account(_)) { "account" } else { "user" };

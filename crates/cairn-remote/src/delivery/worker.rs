@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use cairn_catalog::{Change, QueuePage, QueueUpdate, UpdateQueue};
 use cairn_store::Store;
-use cairn_store::api::StoreError;
 use cairn_store::jobs::Context;
 use cairn_types::records::{Purpose, QueueRecord};
 use cairn_types::{BucketId, ObjectKey, WallTime};
@@ -193,16 +192,9 @@ impl Worker {
     pub async fn reject(&self, bucket: BucketId, change: Change, cause: &RemoteError) -> RemoteResult<()> {
         let key = change.record.key.clone();
         let update = Some(QueueUpdate::Reject(Box::new(change), cause.to_string()));
-        match self.store.update_queue(UpdateQueue { bucket, queue: self.queue, remove: Vec::new(), update }).await {
-            Err(StoreError::UpgradeRequired(_)) => Err(RemoteError::Busy(format!(
-                "{cause}. It can be set aside after `cairn admin upgrade finalize-format --apply`"
-            ))),
-            rejected => {
-                rejected?;
-                tracing::warn!(queue = self.queue, key = key.as_str(), %cause, "set a rejected change aside");
-                Ok(())
-            }
-        }
+        self.store.update_queue(UpdateQueue { bucket, queue: self.queue, remove: Vec::new(), update }).await?;
+        tracing::warn!(queue = self.queue, key = key.as_str(), %cause, "set a rejected change aside");
+        Ok(())
     }
 }
 

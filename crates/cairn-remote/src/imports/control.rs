@@ -12,11 +12,12 @@ use cairn_store::api::{
 use cairn_store::directory::bucket_by_name;
 use cairn_store::encryption::DefaultEncryption;
 use cairn_types::records::{ImportPhase, ImportProgress, ImportRecord};
+use cairn_types::sentences::is_emptied;
 use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime};
 
 use super::Imports;
 use super::configuration::{Configuration, removed_lifecycle};
-use super::guard::{SOURCE, is_emptied};
+use super::guard::SOURCE;
 use super::losses::LossCheck;
 use super::policy::TRANSLATED;
 use super::source::{Entry, SourceBucket, SourceVersion};

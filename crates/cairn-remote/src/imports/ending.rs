@@ -7,12 +7,12 @@ use cairn_s3_wire::text::date;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::Author;
 use cairn_store::directory::trash_cancelled_import;
+use cairn_types::BucketId;
 use cairn_types::records::ImportPhase;
-use cairn_types::{BucketId, StoreFormat};
+use cairn_types::sentences::is_emptied;
 
 use super::Imports;
 use super::control::no_import;
-use super::guard::is_emptied;
 use crate::{RemoteError, RemoteResult};
 
 /// A source that does not respond for this long counts as lost.
@@ -119,7 +119,7 @@ impl Imports {
         let check = async { self.running(id).await?.check_before_stop().await };
         Ok(match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(check)).await {
             Ok(Ok(())) => None,
-            Ok(Err(RemoteError::Conflict(_))) => Some(SUSPECTED.to_owned()),
+            Ok(Err(RemoteError::Conflict(_) | RemoteError::Emptied(_))) => Some(SUSPECTED.to_owned()),
             Ok(Err(error)) => Some(format!("Cairn cannot check the source ({error})")),
             Err(_) => Some(format!("Cairn cannot check the source within {} s", PROBE_TIMEOUT.as_secs())),
         })
@@ -127,17 +127,8 @@ impl Imports {
 
     /// Moves the copy to the trash, where it does not expire if it may be the only one. The notes of `status` then say so.
     async fn trash(&self, author: &Author, id: BucketId, status: &mut api::Import, force: bool) -> RemoteResult<()> {
-        let api::Import { remote, bucket, versions, notes, .. } = status;
-        let keep = format!("Keep it with `cairn admin import switch {remote}/{bucket} --force`");
+        let api::Import { versions, notes, .. } = status;
         let doubt = if force || *versions == 0 { None } else { self.doubt(id).await? };
-        let store = self.store(id.database())?;
-        if let Some(doubt) = &doubt
-            && store.format_status().await?.format < StoreFormat::V5
-        {
-            return Err(RemoteError::Conflict(format!(
-                "the copy may be the only one, because {doubt}. {keep}, or let it expire in the trash with --force"
-            )));
-        }
         match trash_cancelled_import(&self.remotes.databases, author, id, doubt.as_ref().map(|_| UNTIL_PURGED)).await {
             Ok(_) => {
                 let kept =

@@ -11,7 +11,7 @@ impl RemoteError {
         match self {
             Self::Store(error) => matches!(error, BucketState(_) | Internal(_) | NoSuchUpload | NoSuchVersion | ObjectLock(_)),
             // The import has stopped (I7).
-            Self::Conflict(_) => false,
+            Self::Conflict(_) | Self::Emptied(_) => false,
             _ => true,
         }
     }

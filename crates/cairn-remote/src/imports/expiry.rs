@@ -9,11 +9,11 @@ use cairn_store::api::{
     VersionPosition, WriteCondition,
 };
 use cairn_types::records::{ImportPhase, ImportRecord};
+use cairn_types::sentences::is_emptied;
 use cairn_types::{BucketId, TenantId};
 use tokio::time::Instant;
 
 use super::Imports;
-use super::guard::is_emptied;
 use super::removed::{retention_of, second_bucket};
 use crate::RemoteResult;
 

@@ -6,7 +6,8 @@ use cairn_admin_api as api;
 use cairn_s3_wire::text::date;
 use cairn_store::api::Author;
 use cairn_types::BucketId;
-use cairn_types::records::{ImportProgress, ImportRecord, ImportSurvey};
+use cairn_types::records::{ImportRecord, ImportSurvey};
+use cairn_types::sentences::EMPTIED;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::removed::kept_copies;
@@ -20,14 +21,6 @@ pub const SOURCE: &str = "source";
 const PAGE: u32 = 1000;
 /// A confirmation counts about this many versions while its request waits. The next pass counts the rest.
 const CONFIRMED_VERSIONS_MAX: u64 = 20_000;
-
-/// The stored mark of an emptied source. Older gateways write and read it too, so it must never change.
-const EMPTIER: &str = "the source is much emptier";
-
-/// Whether the job has stopped at an emptied source.
-pub fn is_emptied(progress: &ImportProgress) -> bool {
-    progress.error.as_ref().is_some_and(|(error, _)| error.starts_with(EMPTIER))
-}
 
 /// The recorded identity of the source. Release 0.3.0 recorded none.
 pub fn recorded_source(record: &ImportRecord) -> Option<[u8; 16]> {
@@ -53,23 +46,24 @@ impl SourceBucket {
 }
 
 impl Import {
-    fn stopped(&self, why: &str) -> RemoteError {
+    /// The message of an import that this guard stops.
+    fn stopped(&self, why: &str) -> String {
         let ImportRecord { remote, source_bucket, .. } = &self.record;
-        RemoteError::Conflict(format!(
+        format!(
             "{why}. The import removes no more copies, and the removed ones do not expire. \
              If the remote is wrong, correct it with `cairn admin remote set {remote} --s3 URL`. \
              If it is right, run `cairn admin import confirm {remote}/{source_bucket}`, which removes what the source lacks. \
              If the source's data is lost, keep the copy with `cairn admin import switch {remote}/{source_bucket} --force`"
-        ))
+        )
     }
 
     /// Fails unless the source is the one that the import has been copying. The check may use a bucket list that is up to
     /// `age_max` old.
     pub(super) async fn check_identity(&self, age_max: Duration) -> RemoteResult<()> {
         match recorded_source(&self.record) {
-            Some(recorded) if recorded != self.source.identity(age_max).await? => {
-                Err(self.stopped("the remote leads to another server, or its bucket was deleted or created again"))
-            }
+            Some(recorded) if recorded != self.source.identity(age_max).await? => Err(RemoteError::Conflict(
+                self.stopped("the remote leads to another server, or its bucket was deleted or created again"),
+            )),
             Some(_) => Ok(()),
             None => self.check_not_itself(age_max).await,
         }
@@ -149,7 +143,7 @@ impl Import {
         let half = baseline.div_ceil(2);
         let count = self.count_versions(half).await?;
         if count < half {
-            return Err(self.stopped(&format!("{EMPTIER}: it lists {count} versions, and had {baseline}")));
+            return Err(RemoteError::Emptied(self.stopped(&format!("{EMPTIED}: it lists {count} versions, and had {baseline}"))));
         }
         Ok(())
     }

@@ -472,10 +472,12 @@ async fn forget_closed(imports: &Imports, id: BucketId) -> RemoteResult<bool> {
 /// Tries to store an error for the import's status, unless an administrator has requested another pass meanwhile.
 async fn store_error(imports: &Imports, id: BucketId, requested: u64, error: &RemoteError) {
     let is_blocked = !error.is_transient();
+    let is_emptied = Some(matches!(error, RemoteError::Emptied(_)));
     let error = Some((error.to_string(), is_blocked));
     let note = |stored: &mut ImportProgress| {
         if stored.requested == requested {
             stored.error.clone_from(&error);
+            stored.is_emptied = is_emptied;
         }
     };
     if let Ok(store) = imports.store(id.database()) {

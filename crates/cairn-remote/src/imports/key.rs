@@ -8,6 +8,7 @@ use cairn_store::api::{
     Author, ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition, Versioning,
 };
 use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
+use cairn_types::sentences::{ACCEPTED, is_accepted};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
 use futures::{StreamExt as _, stream};
 use xxhash_rust::xxh3::Xxh3;
@@ -24,12 +25,6 @@ const SMALL_VERSIONS_AT_ONCE: usize = 4;
 const SMALL_VERSION_BYTES: u64 = 64 << 10;
 /// The source's `Date` header has whole seconds.
 pub const CLOCK_RESOLUTION_MS: u64 = 1000;
-/// The prefix of [`ImportedKeyRecord::unreadable`] for an accepted key. Release 0.3.0 still counts such a key as a finding.
-const ACCEPTED: &str = "an administrator accepted that ";
-
-pub fn is_accepted(record: &ImportedKeyRecord) -> bool {
-    record.unreadable.as_ref().is_some_and(|text| text.starts_with(ACCEPTED))
-}
 
 /// Whether the source has replaced a version with an older one, which no overwrite does. Only a listed date has milliseconds.
 fn is_rollback(copy: &ListedRow, replacement: &SourceVersion) -> bool {
@@ -219,6 +214,7 @@ impl Import {
             is_settled: true,
             digest: self.confirmed_lookup(known).await.ok().map(|versions| self.digest(&versions)),
             unreadable: Some(format!("{ACCEPTED}{}", finding.trim_start_matches(ACCEPTED))),
+            is_accepted: Some(true),
             failure: None,
             has_changed: false,
             ..known.record.clone().unwrap_or_default()
@@ -262,7 +258,7 @@ impl Import {
         let settles = self.record.phase == ImportPhase::Switched;
         let source: Vec<&SourceVersion> = newest_first.iter().rev().collect();
         steps.record.digest = None;
-        steps.record.unreadable = None;
+        steps.record.leave_out(None);
         steps.record.revision = 0;
         let (kept, next) = self.remove_outdated(steps, &source).await?;
         steps.record.is_unverified &= !kept.is_empty();
@@ -282,7 +278,7 @@ impl Import {
             let is_last = index + 1 == source.len();
             let copied = match copied {
                 Err(RemoteError::Untransferable(why)) => {
-                    steps.record.unreadable = Some(format!("the version {} was left out, because {why}", version.id));
+                    steps.record.leave_out(Some(format!("the version {} was left out, because {why}", version.id)));
                     newest_unreadable = is_last.then_some(version);
                     continue;
                 }
@@ -409,7 +405,7 @@ impl Import {
         while next < end {
             let missing = source[next];
             let Some(why) = self.source.unreadable(key, missing).await? else { break };
-            steps.record.unreadable = Some(format!("the version {} was left out, because {why}", missing.id));
+            steps.record.leave_out(Some(format!("the version {} was left out, because {why}", missing.id)));
             next += 1;
         }
         Ok(next)

@@ -25,6 +25,7 @@ mod removed;
 mod serving;
 pub(crate) mod source;
 mod traffic;
+mod upgrade;
 mod verdict;
 
 use std::collections::BTreeSet;

@@ -11,13 +11,13 @@ use cairn_store::Store;
 use cairn_store::api::{StoreError, StoreSettings as _};
 use cairn_store::directory::tenant_by_id;
 use cairn_types::records::{ImportPass, ImportPhase, ImportProgress, PausedJobRecord};
+use cairn_types::sentences::is_accepted;
 use cairn_types::{BucketId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::check::has_finding;
 use super::configuration::default_retention_days;
 use super::control::no_import;
-use super::key::is_accepted;
 use super::losses::{Loss, LossCheck, SearchResult};
 use super::removed::kept_copies;
 use super::{Import, Imports, suggested_policy};

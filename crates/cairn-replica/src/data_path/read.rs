@@ -662,7 +662,7 @@ async fn fetch_round(
                             return Ok(slices);
                         }
                         #[cfg(test)]
-                        Err(_) if replicator.disables(crate::replicator::DisabledRule::Verifying) => {
+                        Err(_) if !cairn_mutation::holds(cairn_mutation::Rule::B1) => {
                             return Ok(unverified(shape, &span, &stored.concat()));
                         }
                         Err(_) => true,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_erasure::{DATA_SHARDS, SHARDS};
+use cairn_mutation::{Rule, holds};
 use cairn_types::frame::{ChunkEncoder, ChunkShape};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
@@ -11,7 +12,7 @@ use futures::future::join_all;
 use super::copy::{self, CopyError};
 use super::shard_read::complete;
 use crate::catalog_port::{Blob, BlobContent, ChunkRecord, Layout, Replica};
-use crate::replicator::{DisabledRule, Replicator};
+use crate::replicator::Replicator;
 
 /// The disks that a zone needs, so that no two shards of a chunk share one.
 pub const DISKS_NEEDED: usize = SHARDS / ZONE_COUNT;
@@ -186,7 +187,7 @@ impl Replicator {
                     Ok(replica) => replica,
                     Err(error) => return (written, Err(format!("cannot write to zone {zone}: {error}"))),
                 };
-                if !self.disables(DisabledRule::ReadBack)
+                if holds(Rule::B9ReadBack)
                     && let Err(error) = self.read_back(zone, &replica, id, shape).await
                 {
                     return (written, Err(format!("cannot read back from zone {zone}: {error}")));

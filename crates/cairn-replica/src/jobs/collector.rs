@@ -23,13 +23,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 
 use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
 use crate::jobs::sweep_note::{SweepNote, SweepPosition, SweepProgress, ZoneProgress};
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
-use crate::replicator::{DisabledRule, Replicator};
+use crate::replicator::Replicator;
 
 /// Limits and timing of the garbage collector.
 #[derive(Debug, Clone)]
@@ -305,7 +306,7 @@ impl Collector {
         incarnation: Incarnation,
         listed: Vec<Found>,
     ) -> PortResult<PageGarbage> {
-        let mut candidates: Vec<Found> = listed.into_iter().filter(|found| self.covers(&sweep.scope, found)).collect();
+        let mut candidates: Vec<Found> = listed.into_iter().filter(|found| Self::covers(&sweep.scope, found)).collect();
         if candidates.is_empty() {
             return Ok(PageGarbage::AllGone);
         }
@@ -321,9 +322,9 @@ impl Collector {
         candidates.retain(|_| {
             // The responses are in the order of the candidates. A copy without a response is not garbage.
             let is_referenced = are_referenced.next().unwrap_or(true);
-            !is_referenced || self.replicator.disables(DisabledRule::ReferenceCheck)
+            !is_referenced || !holds(Rule::S2References)
         });
-        if self.replicator.disables(DisabledRule::ClosingFirst) {
+        if !holds(Rule::S2ClosingFirst) {
             let view = self.replicator.catalog.close_dead_sessions().await?;
             candidates.retain(|found| view.is_closed(found.session));
         }
@@ -331,7 +332,7 @@ impl Collector {
             return Ok(PageGarbage::AllGone);
         }
         let count = candidates.len();
-        if !self.replicator.disables(DisabledRule::Salvage) && !self.replicator.disables(DisabledRule::ReferenceCheck) {
+        if holds(Rule::B12) && holds(Rule::S2References) {
             let salvage = &self.replicator.salvage;
             let is_restored = self.generation > 0;
             let recovered =
@@ -347,11 +348,9 @@ impl Collector {
         Ok(if are_all_garbage && are_all_deleted { PageGarbage::AllGone } else { PageGarbage::SomeStay })
     }
 
-    fn covers(&self, scope: &Scope, found: &Found) -> bool {
-        let session = if self.replicator.disables(DisabledRule::WritersSession) { found.id.blob.session } else { found.session };
-        scope.covers(session)
-            || self.replicator.disables(DisabledRule::OpenSessions)
-            || self.replicator.disables(DisabledRule::ClosingFirst)
+    fn covers(scope: &Scope, found: &Found) -> bool {
+        let session = if holds(Rule::S1) { found.session } else { found.id.blob.session };
+        scope.covers(session) || !holds(Rule::S2OpenSessions) || !holds(Rule::S2ClosingFirst)
     }
 
     /// Returns whether every copy was deleted.

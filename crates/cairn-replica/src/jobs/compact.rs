@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, RisingRateLimiter, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::frame::ChunkShape;
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
@@ -29,7 +30,7 @@ use cairn_zone::{Found, ZoneError};
 use crate::catalog_port::{Blob, MoveLocator, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::replicator::{DisabledRule, Replicator};
+use crate::replicator::Replicator;
 use crate::writer_session::WriterSession;
 use crate::zones::circuit_breaker::Admission;
 
@@ -378,7 +379,7 @@ impl Compaction {
         if moves.is_empty() {
             return Ok(());
         }
-        if self.replicator.disables(DisabledRule::CommitBeforeDelete) {
+        if !holds(Rule::B4CommitFirst) {
             for Moved { move_: MoveLocator { zone, from, chunk, .. }, .. } in &moves {
                 self.replicator.zones.delete(*zone, &[(from.locator.clone(), *chunk)]).await;
             }

@@ -85,14 +85,10 @@ impl Replicator {
         self.change_reports(reports, None).await.map(drop)
     }
 
-    /// Writes or deletes entries. Returns `false` if the store's format has none.
+    /// Writes or deletes entries. Returns `false` if a test has disabled the rule.
     async fn change_reports(&self, reports: &[CorruptionReport], value: Option<Bytes>) -> PortResult<bool> {
-        if reports.is_empty() {
-            return Ok(true);
-        }
         let notes = self.catalog.notes();
-        let is_supported = CORRUPT_COPIES.entries(notes, &[], &[], 0).await?.is_supported && holds(Rule::B15Reports);
-        if !is_supported {
+        if !holds(Rule::B15Reports) {
             return Ok(false);
         }
         for some in reports.chunks(PAGE) {

@@ -129,7 +129,7 @@ impl Indexer {
         // no blob after those reads (S2).
         let view = catalog.close_dead_sessions().await?;
         let found = NOTE.entries(catalog.notes(), &[], &[], 0).await?;
-        if !found.is_supported || view.awaits_review() {
+        if view.awaits_review() {
             return Ok(false);
         }
         let mut progress = found.value.unwrap_or_default();

@@ -48,6 +48,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::frame::ChunkShape;
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::VolumeTask;
@@ -56,7 +57,7 @@ use futures::future::BoxFuture;
 use crate::catalog_port::{Blob, Layout, PortResult};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::replicator::{DisabledRule, Replicator};
+use crate::replicator::Replicator;
 use crate::volume_index::Candidates;
 use tracker::{ScanLimits, ScanResult, Tracker};
 
@@ -191,7 +192,7 @@ impl Quarantine {
         tracker.keep(incarnation, &quarantined_volumes);
         if tracker.needs_sessions(&quarantined_volumes, zones.now()) {
             let mut view = self.replicator.catalog.close_dead_sessions().await?;
-            if self.replicator.disables(DisabledRule::OpenWriters) {
+            if !holds(Rule::L7OpenWriters) {
                 view.open.clear();
             }
             tracker.begin(&quarantined_volumes, &view, zones.now(), &self.limits());
@@ -277,7 +278,7 @@ impl Quarantine {
         let zones = &self.replicator.zones;
         let Some(chunk) = blob.chunk(ordinal) else { return Ok(true) };
         let Some(replica) = chunk.replicas.get(zone.get()).and_then(Option::as_ref) else { return Ok(true) };
-        if self.replicator.disables(DisabledRule::QuarantineScan) {
+        if !holds(Rule::L7Scan) {
             return Ok(true);
         }
         self.context.throttle(blob.shape(chunk).map_or(0, ChunkShape::stored_length)).await;
@@ -303,7 +304,7 @@ impl Quarantine {
                     tracker.found(volume, ScanResult::Corrupt);
                 }
             }
-            Err(_) if self.replicator.disables(DisabledRule::Unread) => {}
+            Err(_) if !holds(Rule::L7Unread) => {}
             Err(CopyError::Unavailable(_)) if tracker.timed_out_should_retry(volume, zones.now(), &self.limits()) => {
                 return Ok(false);
             }

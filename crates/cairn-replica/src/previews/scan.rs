@@ -95,14 +95,11 @@ impl PreviewScan {
         Ok(scan)
     }
 
-    /// Saves the findings, and then the position. Store formats without note entries keep both in memory.
+    /// Saves the findings, and then the position.
     pub async fn save(&mut self, replicator: &Replicator) -> PortResult<()> {
         let notes = replicator.catalog.notes();
         let question = self.plan.question.clone();
         self.checkpoint.restart_interval();
-        if !question.note().entries(notes, &[], &[], 0).await?.is_supported {
-            return Ok(());
-        }
         for some in self.unsaved.chunks(ENTRIES_PAGE) {
             let entries = some.iter().map(|id| (blob_key(*id), Some(Bytes::new()))).collect();
             question.note().update_entries(notes, Some(entries), |stored| Some(stored.flatten())).await?;

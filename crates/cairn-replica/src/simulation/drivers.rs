@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Counter, Manual, Registration};
+use cairn_mutation::Rule;
 use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::Zone;
 use tokio::time::Instant;
@@ -22,7 +23,7 @@ use crate::data_path::write::{FinishedWrite, WriteError};
 use crate::jobs::collector::{self, COPIES_LISTED, COPIES_LOOKED_UP, CollectorConfig, FULL_SWEEPS, ORPHANS_DELETED, SWEEPS};
 use crate::jobs::deletion::{self, BLOBS_DELETED, DeletionConfig};
 use crate::jobs::repair::{self, CORRUPT_COPIES_CLEARED, RepairConfig};
-use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
+use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::writer_session::WriterSession;
 use crate::zones::{Zones, ZonesConfig};
 
@@ -629,11 +630,11 @@ async fn s2_an_unfinished_sweep_is_repeated() {
 
 /// A repair registers its copy and closes its session during a sweep, once at each point in time. Returns how often the
 /// referenced copy was deleted.
-async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
+async fn copies_lost_to_a_sweep(disabled_rule: Option<Rule>) -> usize {
     let mut lost = 0;
     for step in 0..200 {
         let fixture = Fixture::new(configuration()).await;
-        *fixture.replicator.disabled_rule.lock() = disabled_rule;
+        cairn_mutation::disable_rule(disabled_rule);
         let config = CollectorConfig { late_after: Duration::ZERO, ..CollectorConfig::default() };
         let collector = fixture.job(collector::job, config);
         fixture.put(1, 1_000).await.unwrap();
@@ -665,5 +666,5 @@ async fn copies_lost_to_a_sweep(disabled_rule: Option<DisabledRule>) -> usize {
 #[tokio::test(start_paused = true)]
 async fn s2_sessions_are_checked_before_references() {
     assert_eq!(copies_lost_to_a_sweep(None).await, 0);
-    assert!(copies_lost_to_a_sweep(Some(DisabledRule::ClosingFirst)).await > 0, "the test would not notice the other order");
+    assert!(copies_lost_to_a_sweep(Some(Rule::S2ClosingFirst)).await > 0, "the test would not notice the other order");
 }

@@ -18,7 +18,7 @@ use crate::jobs::collector::{self, CHUNKS_RECOVERED, CollectorConfig};
 use crate::jobs::conversion::{self, BLOBS_CONVERTED, ConversionConfig, Spread, Task};
 use crate::jobs::deletion::{self, DeletionConfig};
 use crate::jobs::repair::{self, RepairConfig};
-use crate::replicator::{DisabledRule, ReplicatorConfig};
+use crate::replicator::ReplicatorConfig;
 
 /// Three chunks.
 const LENGTH: usize = 5_000;
@@ -176,9 +176,9 @@ async fn b9_a_conversion_of_a_changed_blob_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn b9_shards_are_read_back_before_the_commit() {
-    for rule in [None, Some(DisabledRule::ReadBack)] {
+    for rule in [None, Some(Rule::B9ReadBack)] {
         let fixture = Fixture::with_object(LENGTH).await;
-        *fixture.replicator.disabled_rule.lock() = rule;
+        disable_rule(rule);
         fixture.zones[1..].iter().for_each(|zone| zone.state.lock().corrupts_writes = true);
         fixture.convert(Layout::ErasureCoded).await;
         assert_eq!(fixture.is_readable().await, rule.is_none());
@@ -282,11 +282,9 @@ async fn b12_a_restored_catalog_recovers_what_was_converted_since() {
         (false, &[ErasureCoded, ThreeCopies]),
         (true, &[ThreeCopies, ErasureCoded]),
     ];
-    for (rule, (starts_coded, layouts)) in
-        [None, Some(DisabledRule::Salvage)].into_iter().flat_map(|rule| cases.map(|case| (rule, case)))
-    {
+    for (rule, (starts_coded, layouts)) in [None, Some(Rule::B12)].into_iter().flat_map(|rule| cases.map(|case| (rule, case))) {
         let fixture = if starts_coded { coded().await } else { Fixture::with_object(LENGTH).await };
-        *fixture.replicator.disabled_rule.lock() = rule;
+        disable_rule(rule);
         let backup = fixture.catalog.blobs();
         for layout in layouts {
             assert!(fixture.convert(*layout).await);

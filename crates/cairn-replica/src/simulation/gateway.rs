@@ -24,7 +24,7 @@ use crate::jobs::quarantine::{self, QuarantineConfig};
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::scrub::{self, ScrubConfig};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
-use crate::replicator::{DisabledRule, Replicator, ReplicatorConfig};
+use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::tasks::TaskGroup;
 use crate::zones::circuit_breaker::CircuitBreakerConfig;
 use crate::zones::{Zones, ZonesConfig};
@@ -32,8 +32,7 @@ use crate::zones::{Zones, ZonesConfig};
 /// The options of a simulation run.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Setup {
-    pub disabled_rule: Option<DisabledRule>,
-    pub disabled_catalog_rule: Option<Rule>,
+    pub disabled_rules: &'static [Rule],
     /// Disables B5 for copies by reference.
     pub copies_are_unchecked: bool,
     /// Also rolls volumes back and runs the quarantine worker. It is a separate option so that the other runs keep their seeds.
@@ -131,7 +130,6 @@ impl Gateway {
         let zones = Zones::new(far, zones_configuration());
         let catalog = catalog.connect(link.clone(), commits.clone());
         let replicator = Replicator::start(zones, catalog, ReplicatorConfig { chunk_cache_memory: 400_000, ..configuration() });
-        *replicator.disabled_rule.lock() = setup.disabled_rule;
         let jobs = Runner::default();
         jobs.use_leases(replicator.leaseholder());
         jobs.set_paused(BTreeSet::new());

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_jobs::{Counts, Manual};
+use cairn_mutation::Rule;
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::Zone as _;
 
@@ -19,7 +20,6 @@ use crate::jobs::quarantine::{
 };
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::session::{SessionConfig, SessionSupervisor};
-use crate::replicator::DisabledRule;
 
 /// The zone whose volumes lose data.
 const ZONE: ZoneIndex = ZoneIndex::ALL[1];
@@ -140,9 +140,9 @@ async fn lost_copies_are_repaired_and_the_volume_is_released() {
 
 /// A lost copy is registered after the scan has passed: by a long upload, or by the repair of an old blob. Returns the number of
 /// undetected missing copies.
-async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Option<DisabledRule>) -> usize {
+async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Option<Rule>) -> usize {
     let store = QuarantineFixture::new(12).await;
-    *store.fixture.replicator.disabled_rule.lock() = disabled_rule;
+    cairn_mutation::disable_rule(disabled_rule);
     let catalog = &store.fixture.port;
     let zone = &store.fixture.zones[ZONE.get()];
     let finished = store.fixture.store(99, 900).await.unwrap();
@@ -188,18 +188,14 @@ async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Optio
 async fn s2_a_volume_is_released_only_after_its_writers_sessions_close() {
     for of_old_blob in [false, true] {
         assert_eq!(missing_after_late_registration(of_old_blob, None).await, 0);
-        assert_eq!(
-            missing_after_late_registration(of_old_blob, Some(DisabledRule::OpenWriters)).await,
-            1,
-            "the test would not notice"
-        );
+        assert_eq!(missing_after_late_registration(of_old_blob, Some(Rule::L7OpenWriters)).await, 1, "the test would not notice");
     }
 }
 
 /// One of two volumes is unreadable for a while. Returns the number of undetected missing copies.
-async fn missing_after_offline_volume(disabled_rule: Option<DisabledRule>) -> usize {
+async fn missing_after_offline_volume(disabled_rule: Option<Rule>) -> usize {
     let store = QuarantineFixture::new(30).await;
-    *store.fixture.replicator.disabled_rule.lock() = disabled_rule;
+    cairn_mutation::disable_rule(disabled_rule);
     let zone = &store.fixture.zones[ZONE.get()];
     store.replace_session().await;
     // The newest session is recorded and closed before anything is readable.
@@ -227,8 +223,8 @@ async fn missing_after_offline_volume(disabled_rule: Option<DisabledRule>) -> us
 #[tokio::test(start_paused = true)]
 async fn l7_a_volume_is_released_only_after_a_complete_read() {
     assert_eq!(missing_after_offline_volume(None).await, 0);
-    assert!(missing_after_offline_volume(Some(DisabledRule::Unread)).await > 0, "the test would not notice");
-    assert!(missing_after_offline_volume(Some(DisabledRule::QuarantineScan)).await > 0, "the test would not notice");
+    assert!(missing_after_offline_volume(Some(Rule::L7Unread)).await > 0, "the test would not notice");
+    assert!(missing_after_offline_volume(Some(Rule::L7Scan)).await > 0, "the test would not notice");
 }
 
 /// The catalog or the zone fails at each page of a scan in turn, and then recovers.

@@ -1,7 +1,7 @@
 //! The Block Public Access and Object Ownership configurations of a bucket.
 //!
 //! Only an [`OwnershipRecord`] enables ACLs. Store format 1 has only an ownership setting in the bucket's own record, which has
-//! no effect. Cairn stores and returns that setting until the upgrade is finalized and the ownership is set again.
+//! no effect. Cairn returns that setting until the ownership is set again.
 
 use cairn_store::api::{
     Author, Bucket, BucketConfigChange, BucketSetting, ObjectOwnership, ObjectStore, PublicAccessBlock, StoreError, update_bucket,
@@ -162,11 +162,7 @@ pub async fn set_ownership(
     } else {
         store.change_bucket_config(author, bucket.id, change()).await
     };
-    match outcome {
-        // Until the upgrade is finalized, the ownership is stored as store format 1 has it.
-        Err(StoreError::UpgradeRequired(_)) => Ok(store.set_object_ownership(author, bucket.id, ownership).await?),
-        outcome => Ok(outcome?),
-    }
+    Ok(outcome?)
 }
 
 /// Deletes a bucket's ownership controls and its ACL, which disables ACLs.

@@ -64,15 +64,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     }
     let object_ownership = ownership.unwrap_or_default();
     let request = CreateBucket { tenant: call.tenant(), name, owner, tags, config, object_ownership, lock };
-    let created = match call.store().create_bucket(call.author(), request.clone()).await {
-        // Store format 1 has no `OwnershipRecord`. Until the upgrade is finalized, the bucket is therefore created without that
-        // record. Only `object_ownership` stores the setting then, and ACLs stay disabled.
-        Err(StoreError::UpgradeRequired(_)) if acl.is_none() => {
-            call.store().create_bucket(call.author(), CreateBucket { config: Vec::new(), ..request }).await
-        }
-        outcome => outcome,
-    };
-    match created {
+    match call.store().create_bucket(call.author(), request).await {
         Ok(bucket) => info.resolved(Some(&bucket)),
         Err(StoreError::BucketExists { owner: other }) if other == owner && may_repeat && !has_acl(call).await? => {}
         Err(StoreError::BucketExists { owner: other }) => {

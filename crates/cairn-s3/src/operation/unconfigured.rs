@@ -3,7 +3,7 @@
 //! Terraform, `mc` and backup tools read these configurations by default. Where AWS's response for an unconfigured bucket is also
 //! true for Cairn, they get that response. Setting a configuration to anything but its default returns `NotImplemented`.
 
-use cairn_store::api::{Bucket, BucketConfigChange, StoreError};
+use cairn_store::api::{Bucket, BucketConfigChange};
 use cairn_types::ObjectKey;
 use cairn_types::records::{AccelerationRecord, OfBucket, Registered};
 use http::StatusCode;
@@ -142,15 +142,12 @@ pub(super) fn is_recorded<T: Registered<OfBucket>>(bucket: &Bucket) -> bool {
     matches!(bucket.config.get::<T>(), Ok(Some(_)))
 }
 
-/// Records that a client has turned a feature off. An older store format has no such record, and the feature is off there too.
+/// Records that a client has turned a feature off.
 pub(super) async fn record_disabled<T: Registered<OfBucket>>(call: &S3Call<'_>, bucket: &Bucket, record: &T) -> S3Result<()> {
     if is_recorded::<T>(bucket) {
         return Ok(());
     }
-    match call.change_config(bucket, BucketConfigChange::put(record)).await {
-        Ok(()) | Err(StoreError::UpgradeRequired { .. }) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(call.change_config(bucket, BucketConfigChange::put(record)).await?)
 }
 
 /// `ListObjectAnnotations`. No object has an annotation.

@@ -1,7 +1,7 @@
 //! Clients and requests for the tests of access control, and the tests that concern no single mechanism.
 
 use cairn_s3::Config;
-use cairn_store::api::{Access, Author, Grant, GrantScope, ObjectOwnership, ObjectStore as _, PublicAccessBlock};
+use cairn_store::api::{Access, Author, BucketSetting, Grant, GrantScope, ObjectOwnership, ObjectStore as _, PublicAccessBlock};
 use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
 use cairn_testkit::test_store::{self, ACCOUNT};
 use cairn_types::records::KeyDetails;
@@ -142,21 +142,12 @@ async fn nothing_widens_a_key_with_grants() {
 /// U1: a bucket of store format 1 can have `ObjectWriter` and no block, and neither had an effect.
 #[tokio::test]
 async fn upgrade_makes_nothing_public_and_widens_no_key() {
-    let fixture = Fixture::of_format(Config::default(), StoreFormat::V1).await.and_keys_with_grants().await;
-    fixture.set_ownership("ObjectWriter").await;
-    assert_eq!(fixture.bucket("bucket").await.object_ownership, ObjectOwnership::ObjectWriter);
-    let create = |name: &str| S3Request::new("PUT", name).header("x-amz-object-ownership", "ObjectWriter");
-    fixture
-        .expect(&[
-            (ROOT, bucket("DELETE").query("publicAccessBlock", ""), 204),
-            (ROOT, create("/old").header("x-amz-acl", "private"), 200),
-            (ROOT, create("/open").header("x-amz-acl", "public-read"), 501),
-            (ROOT, policy(&[allow("s3:GetObject", "/*")]), 501),
-            (ROOT, bucket("DELETE").query("policy", ""), 204),
-        ])
-        .await;
+    let fixture = Fixture::of_format(Config::default(), StoreFormat::OLDEST).await.and_keys_with_grants().await;
+    let setting = BucketSetting::ObjectOwnership(ObjectOwnership::ObjectWriter);
+    fixture.store.configure_bucket(Author::TEST, fixture.bucket("bucket").await.id, setting).await.unwrap();
+    fixture.expect(&[(ROOT, bucket("DELETE").query("publicAccessBlock", ""), 204)]).await;
     let acl = |request: S3Request, name: &str| request.query("acl", "").header("x-amz-acl", name);
-    for format in [StoreFormat::V1, StoreFormat::V2] {
+    for format in [StoreFormat::OLDEST, StoreFormat::CURRENT] {
         fixture.store.raise_format(format).await.unwrap();
         let reported = fixture.send(&bucket("GET").query("ownershipControls", "")).await.element("ObjectOwnership");
         assert_eq!(reported.as_deref(), Some("ObjectWriter"));
@@ -170,7 +161,6 @@ async fn upgrade_makes_nothing_public_and_widens_no_key() {
                 (WRITER, put("k", "public-read"), 400),
                 (ROOT, acl(object("PUT", "k"), "public-read"), 400),
                 (ROOT, acl(bucket("PUT"), "public-read"), 400),
-                (ROOT, S3Request::new("PUT", "/old/k").header("x-amz-acl", "public-read"), 400),
                 (READER, object("PUT", "k"), 403),
                 (ANONYMOUS, object("GET", "k"), 403),
             ])

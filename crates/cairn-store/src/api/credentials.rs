@@ -18,7 +18,7 @@ pub trait CredentialService: Send + Sync {
     /// Returns the users, groups and managed policies of a tenant.
     fn entities(&self, tenant: TenantId) -> crate::entities::Entities<'_>;
 
-    /// Issues temporary credentials. Nothing is stored. Errors: [`super::StoreError::UpgradeRequired`].
+    /// Issues temporary credentials. Nothing is stored.
     fn issue(&self, request: NewSession) -> BoxFuture<'_, StoreResult<TemporaryCredentials>>;
 
     /// Returns the temporary credentials that a session token holds. `now` is the wall time.

@@ -130,7 +130,7 @@ impl Store {
         self.new_version(STORE_KEY, WallTime(now.0)).await
     }
 
-    /// Creates the store key unless it exists. Errors: [`StoreError::UpgradeRequired`].
+    /// Creates the store key unless it exists.
     pub async fn ensure_store_key(&self) -> StoreResult<()> {
         let _guard = self.changing_secrets.lock().await;
         if self.current_setting::<KeyRecord>(STORE_KEY).await?.is_some() {

@@ -11,7 +11,7 @@ use cairn_types::records::{AccessKeyRecord, KeyRecord, MasterKeyRecord, OfStore,
 
 use super::managed_keys::{KEY_VERSIONS_MAX, STORE_KEY, rewrap, unusable};
 use crate::administration::{AdministrationError, AdministrationResult};
-use crate::api::{Author, Kind, SettingCondition, StoreError, StoreResult, StoreSettings};
+use crate::api::{Author, Kind, SettingCondition, StoreResult, StoreSettings};
 use crate::secrets::{KeyRing, MasterKey, MasterKeyId, SecretError, master_key_of};
 use crate::store::Store;
 
@@ -193,11 +193,6 @@ impl Store {
             return Ok(ring);
         }
         ring.with_current(current).map(Arc::new).map_err(unusable)
-    }
-
-    /// Fails unless the store's format allows a rotation. An older binary knows only one master key.
-    pub async fn check_rotation(&self) -> StoreResult<()> {
-        if self.format_status().await?.format < MASTER_KEY.since { Err(StoreError::UpgradeRequired(MASTER_KEY)) } else { Ok(()) }
     }
 
     /// Adds a key to the ring without making it current.

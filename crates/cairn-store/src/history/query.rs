@@ -99,8 +99,6 @@ pub struct Coverage {
 /// Why the history may lack changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gap {
-    /// A gateway of a release that records nothing may have served, or the store's format allows no history.
-    NotFinalized,
     /// A gateway of release 0.5.0, which does not record every deletion, may have served until this time.
     OlderRelease(WallTime),
     /// A gateway has crashed or does not respond. It has saved its entries up to this time.
@@ -136,9 +134,6 @@ impl History {
         let mut last_saves: Vec<_> = silent.map(|(_, writer)| WallTime(writer.saved)).collect();
         last_saves.sort_unstable_by(|first, second| second.cmp(first));
         let mut gaps = Vec::new();
-        if !head.is_finalized {
-            gaps.push(Gap::NotFinalized);
-        }
         let in_bucket = self.dropped_since(query, query.bucket.as_str()).await?;
         gaps.extend(in_bucket.into_iter().map(Gap::Dropped));
         let in_tenant = self.dropped_since(query, "").await?;

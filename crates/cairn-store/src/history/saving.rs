@@ -16,7 +16,7 @@ use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{Caller, HistoryEntry, HistoryRecord};
-use cairn_types::{BucketName, Now, StoreFormat, TenantId};
+use cairn_types::{BucketName, Now, TenantId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ pub const ENTRIES_LOST: Counter = Counter("history_entries_lost");
 pub(super) struct Head {
     /// Since when all gateways have recorded their changes.
     pub since: u64,
-    /// Whether the releases that record nothing are locked out (U2).
+    /// Whether `since` is after the store rose to format 5. Gateways of the formats before it record nothing.
     pub is_finalized: bool,
     /// The counter of queries.
     pub queries: u64,
@@ -178,8 +178,6 @@ pub(super) struct Saver {
     reported: Option<u64>,
     acknowledged: u64,
     last_save: Option<Instant>,
-    /// The store's format, once it is known. It never falls (U1).
-    format: Option<StoreFormat>,
     /// The entries that were saved since the start.
     saved: u64,
 }
@@ -272,10 +270,6 @@ impl History {
         }
         // After a failure, the next poll must try again.
         saver.last_save = None;
-        // The format is read until it is known to be at least 5, the highest that matters here. `None` is less than any format.
-        if saver.format < Some(StoreFormat::V5) {
-            saver.format = Some(with_timeout(self.core.config.catalog_deadline, catalog.format_status()).await?.format);
-        }
         // The rows that a failed save has left are committed first, which bounds the memory. These commits leave the list of
         // gateways to `commit_and_report`.
         while !saver.rows.is_empty() {
@@ -283,12 +277,7 @@ impl History {
         }
         let writer = Writer { saved: self.now().0, acknowledged: queries };
         self.take_pending(saver);
-        // Before format 3, a note cannot have entries, so the rows are discarded (U1).
-        if saver.format < Some(StoreFormat::V3) {
-            saver.rows.clear();
-        } else {
-            self.commit_and_report(saver, writer, occasion).await?;
-        }
+        self.commit_and_report(saver, writer, occasion).await?;
         saver.acknowledged = queries;
         saver.last_save = Some(Instant::now());
         self.is_registered.store(true, Ordering::Relaxed);
@@ -359,7 +348,6 @@ impl History {
     async fn commit(&self, saver: &mut Saver, change: impl Fn(&mut Head) + Send + Sync) -> CatalogResult<()> {
         let rows = first_commit(&saver.rows);
         let now = self.now().0;
-        let is_finalized = saver.format >= Some(StoreFormat::V5);
         let loss = saver.loss;
         let catalog = with_timeout(self.core.config.catalog_deadline, self.core.catalog.time()).await?;
         let clocks = Now { catalog, wall: self.now() };
@@ -371,9 +359,9 @@ impl History {
         }
         let is_reported = |bytes: u64| bytes >= self.config.tenant_bytes_max / REPORTED_SHARE;
         let update = |head: Option<Head>| {
-            let mut head = head.unwrap_or_else(|| Head { is_finalized, ..Head::new(now) });
+            let mut head = head.unwrap_or_else(|| Head::new(now));
             head.older_until.get_or_insert(now);
-            if is_finalized && !head.is_finalized {
+            if !head.is_finalized {
                 head.since = now;
                 head.is_finalized = true;
             }

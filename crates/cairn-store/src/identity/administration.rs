@@ -10,8 +10,8 @@ use cairn_catalog as catalog;
 use cairn_catalog::{CatalogError, Pages};
 use cairn_disk::Random;
 use cairn_policy::{Policy, PolicyKind, Scope};
-use cairn_types::records::{Grant, KeyDetails, KeyScopeRecord, TenantName, TrashRecord, Trashed, UsageRecord};
-use cairn_types::{AccountId, AccountNumber, BucketId, BucketName, CatalogTime, TenantId, WallTime};
+use cairn_types::records::{Grant, KeyDetails, KeyIssuer, KeyScopeRecord, TenantName, TrashRecord, Trashed, UsageRecord};
+use cairn_types::{AccountId, AccountNumber, BucketId, BucketName, CatalogTime, TenantId, WallTime, sentences};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
@@ -177,6 +177,8 @@ pub struct AccessKeyInfo {
     pub user: Option<String>,
     /// Whether that user is disabled.
     pub is_user_disabled: bool,
+    /// Who has issued the key, in every store format.
+    pub issuer: KeyIssuer,
 }
 
 impl AccessKeyInfo {
@@ -197,7 +199,7 @@ pub struct NewAccessKey {
     pub expires: Option<CatalogTime>,
     /// A free-text description.
     pub description: String,
-    /// The key's scope, wall-clock expiry and role. Any of them needs store format 2.
+    /// The key's scope, wall-clock expiry and role.
     pub details: KeyDetails,
 }
 
@@ -210,7 +212,7 @@ pub struct AccessKeyChange {
     pub enabled: Option<bool>,
     /// The new expiry time; `Some(None)` for no expiry.
     pub expires: Option<Option<CatalogTime>>,
-    /// The new expiry by the wall clock; `Some(None)` for none. Setting one needs store format 2.
+    /// The new expiry by the wall clock; `Some(None)` for none.
     pub expires_wall: Option<Option<WallTime>>,
 }
 
@@ -303,6 +305,7 @@ fn access_key(found: catalog::FoundAccessKey) -> AccessKeyInfo {
     let catalog::FoundAccessKey { access_key_id, record, account_name, entities, .. } = found;
     let user = entities.into_iter().next().map(|user| user.record);
     AccessKeyInfo {
+        issuer: sentences::issuer(&record),
         is_user_disabled: user.as_ref().is_some_and(|user| !user.enabled),
         user: user.map(|user| user.name),
         access_key_id,
@@ -539,13 +542,8 @@ impl Store {
     ) -> AdministrationResult<AccessKeyInfo> {
         let _guard = self.changing_secrets.lock().await;
         let NewAccessKey { account, grants, expires, description, mut details } = key;
-        if let Some(policy) = key_scope(&details.scope).map_err(|why| Refusal::Invalid.because(why))?.policy {
-            let kind = policy.stored_kind();
-            if kind.since > KeyDetails::KIND.since && self.format_status().await?.format < kind.since {
-                return Err(StoreError::UpgradeRequired(kind).into());
-            }
-            details.scope.policy = details.scope.policy.as_deref().map(Policy::stored_text);
-        }
+        key_scope(&details.scope).map_err(|why| Refusal::Invalid.because(why))?;
+        details.scope.policy = details.scope.policy.as_deref().map(Policy::stored_text);
         let sealed_secret = self.seal(credentials).await?;
         let access_key_id = credentials.access_key_id.clone();
         let source = credentials.source;
@@ -670,7 +668,7 @@ impl Store {
         Ok(found.map(Bucket::from))
     }
 
-    /// Moves a bucket to the trash with its contents. A store before format 5 does not record the period. Errors:
+    /// Moves a bucket to the trash with its contents. Errors:
     /// [`Refusal::Missing`], and [`StoreError::ObjectLock`] while a version may be locked.
     pub(crate) async fn trash_bucket_for(
         &self,

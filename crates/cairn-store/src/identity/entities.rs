@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf, Pages, UpdateAccessKey};
 use cairn_policy::User;
 use cairn_types::records::{
-    DisabledUserRecord, EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner, OfStore, Registered, UserNamesRecord,
+    DisabledUserRecord, EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner, UserNamesRecord,
 };
 use cairn_types::{TenantId, WallTime};
 
@@ -157,10 +157,6 @@ impl Entities<'_> {
         .await
     }
 
-    async fn records_disabled_users(&self) -> AdministrationResult<bool> {
-        Ok(self.store.known_format().await? >= <DisabledUserRecord as Registered<OfStore>>::KIND.since)
-    }
-
     /// Records since when an import has disabled a user. With `None`, no sync may enable the user (K6).
     pub async fn set_disabled_by_import(
         &self,
@@ -168,7 +164,7 @@ impl Entities<'_> {
         user: &Entity,
         disabled: Option<WallTime>,
     ) -> AdministrationResult<()> {
-        if user.record.source.is_none() || user.record.kind != EntityKind::User || !self.records_disabled_users().await? {
+        if user.record.source.is_none() || user.record.kind != EntityKind::User {
             return Ok(());
         }
         let derive = |old: Option<_>| AdministrationResult::Ok(disabled.map(|since| old.unwrap_or(DisabledUserRecord { since })));
@@ -177,9 +173,6 @@ impl Entities<'_> {
 
     /// Returns those of the `users` that are disabled, and not by an import. No sync may enable them.
     pub async fn disabled_by_administrator<'e>(&self, users: Vec<&'e Entity>) -> AdministrationResult<Vec<&'e Entity>> {
-        if !self.records_disabled_users().await? {
-            return Ok(Vec::new());
-        }
         let records = self.store.all_settings::<DisabledUserRecord>(&DisabledUserRecord::prefix(self.tenant)).await?;
         let names: BTreeSet<_> = records.into_iter().map(|(name, _)| name).collect();
         let is_held = |user: &&Entity| !user.record.enabled && !names.contains(&DisabledUserRecord::name(self.tenant, user.id));
@@ -218,8 +211,7 @@ impl Entities<'_> {
         let old = self.find(kind, name).await?;
         let mut record = old.record.clone();
         self.apply(&mut record, edits, now).await?;
-        check_limits(&record)?;
-        Ok(self.check_new_documents(Some(&old), Some(&record)).await?)
+        check_limits(&record)
     }
 
     /// Replaces an entity, or with `None` deletes it, if it is still as it was read.
@@ -247,7 +239,6 @@ impl Entities<'_> {
         if let Some(new) = new {
             check_limits(new)?;
         }
-        self.check_new_documents(old, new).await?;
         // The console sessions of a disabled user must not return when the user is enabled.
         if let Some(user) = old
             && !user.record.enabled

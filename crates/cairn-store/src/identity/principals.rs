@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_catalog::{Pages, StoreSettingName};
-use cairn_policy::{Authority, CurrentNames, KeyFacts, Named, Policy, PolicyKind, Scope, Session, User};
+use cairn_policy::{Authority, CurrentNames, KeyFacts, Named, Policy, Scope, Session, User};
+use cairn_types::AccountId;
 use cairn_types::codec::Record as _;
-use cairn_types::records::{EntityKind, EntityRecord, OfStore, PolicyRecord, Registered, ReleasedNamesRecord};
-use cairn_types::{AccountId, StoreFormat};
+use cairn_types::records::{EntityKind, OfStore, PolicyRecord, Registered, ReleasedNamesRecord};
 
 use super::administration::{Account, AdministrationResult};
 use super::entities::{Entities, Entity};
 use super::temporary::role_id;
-use crate::api::{BucketConfig, StoreError, StoreResult};
+use crate::api::{BucketConfig, StoreResult};
 
 const PAGE: u32 = 1000;
 
@@ -35,17 +35,13 @@ fn stored_policy(config: &BucketConfig) -> Option<Policy> {
 
 impl Entities<'_> {
     /// Binds a new bucket policy to the users and accounts that it names. `replaced` is the bucket's current configuration.
-    /// Before store format 5 the policy stays without a binding, which means that finalizing the upgrade binds it. With
-    /// `keeps_binding`, even the names in an added statement mean what they do in the replaced policy.
+    /// With `keeps_binding`, even the names in an added statement mean what they do in the replaced policy.
     pub async fn bind(&self, policy: Policy, replaced: &BucketConfig, keeps_binding: bool) -> StoreResult<Policy> {
         let replaced = stored_policy(replaced);
         if let Some(replaced) = replaced.as_ref().filter(|replaced| keeps_binding && replaced.needs_binding()) {
             return Ok(policy.bound_like(replaced));
         }
         let kind = <ReleasedNamesRecord as Registered<OfStore>>::KIND;
-        if self.store.known_format().await? < kind.since {
-            return Ok(policy);
-        }
         // The name clock is read from the catalog. The client may just have given a released name to a new user, and the cache
         // may not have that release yet.
         let name = StoreSettingName { kind: kind.number, name: ReleasedNamesRecord::name(self.tenant) };
@@ -152,22 +148,5 @@ impl Entities<'_> {
             }
         }
         Ok(clients)
-    }
-
-    /// Refuses a new policy of a user or a group that an older gateway could not parse (U1).
-    pub(super) async fn check_new_documents(&self, old: Option<&Entity>, new: Option<&EntityRecord>) -> StoreResult<()> {
-        let Some(new) = new else { return Ok(()) };
-        for document in &new.documents {
-            if old.is_some_and(|old| old.record.documents.contains(document)) {
-                continue;
-            }
-            let Ok(kind) = Policy::parse(&document.text, PolicyKind::Identity).map(|policy| policy.stored_kind()) else {
-                continue;
-            };
-            if kind.since > StoreFormat::V4 && self.store.known_format().await? < kind.since {
-                return Err(StoreError::UpgradeRequired(kind));
-            }
-        }
-        Ok(())
     }
 }

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use cairn_catalog::{KeySource, ListAfter, Pages, UpdateAccessKey, notes};
-use cairn_types::records::{
-    Access, AccessKeyRecord, Grant, GrantScope, KeyDetails, OfStore, Registered, RootKeysRecord, TenantName,
-};
+use cairn_types::records::{Access, AccessKeyRecord, Grant, GrantScope, KeyDetails, RootKeysRecord, TenantName};
+use cairn_types::sentences::{self, ROOT};
 use cairn_types::{AccountId, TenantId, WallTime};
 use sha2::{Digest, Sha256};
 
@@ -21,9 +20,6 @@ use crate::secrets::SecretError;
 
 /// The grant that makes a key a root key.
 const ROOT_GRANT: Grant = Grant { scope: GrantScope::Store, access: Access::Administer };
-/// The account and the description of a root key that a gateway has registered. Up to release 0.5.0, only this description marks
-/// such a key.
-const ROOT: &str = "root";
 /// The limits that keep the record within the size of a setting. The oldest entries are dropped first. A replaced key needs no
 /// entry to stay disabled or deleted.
 const IDS_MAX: usize = 80;
@@ -263,8 +259,8 @@ impl Store {
             _ if is_retired => return Ok(Some((Novelty::Known, history))),
             // Older releases have ignored another secret in a clustered store, so this one may be stale.
             Ok(_) if only_records && is_shared => return Ok(Some((Novelty::IgnoredSecret, history))),
-            // The next start applies it. In a format without the record, however, every start is like the first.
-            Ok(_) if only_records && self.can_record_root_keys().await? => return Ok(Some((Novelty::Known, history))),
+            // The next start applies it.
+            Ok(_) if only_records => return Ok(Some((Novelty::Known, history))),
             Ok(secret) => {
                 let old = fingerprint(id, secret.as_slice());
                 self.update_root_keys(&history.record, |record| remember(&mut record.retired_secrets, old, SECRETS_MAX)).await?;
@@ -298,16 +294,12 @@ impl Store {
         self.change_key(Author::SETUP, id, |catalog| catalog.update_access_key(request.clone())).await.map(drop)
     }
 
-    async fn can_record_root_keys(&self) -> AdministrationResult<bool> {
-        Ok(self.known_format().await? >= <RootKeysRecord as Registered<OfStore>>::KIND.since)
-    }
-
     async fn root_key_history(&self) -> AdministrationResult<History> {
         if let Some(record) = self.current_setting(RootKeysRecord::NAME_OF_SETTING).await? {
             return Ok(History { record, is_stored: true });
         }
         let mut ids = self.noted_root_keys().await?.unwrap_or_default();
-        ids.extend(self.keys_where(|key| is_root(key) && key.details.origin.creator.is_none() && key.description == ROOT).await?);
+        ids.extend(self.keys_where(|key| is_root(key) && sentences::is_registered_root(key)).await?);
         let mut record = RootKeysRecord::default();
         for id in ids {
             remember(&mut record.inherited, id, IDS_MAX);
@@ -315,34 +307,22 @@ impl Store {
         Ok(History { record, is_stored: false })
     }
 
-    /// The IDs that releases 0.6.0 and 0.7.0 have noted, and that any release notes in a store before format 5.
+    /// The IDs that releases 0.6.0 and 0.7.0 have noted.
     async fn noted_root_keys(&self) -> AdministrationResult<Option<BTreeSet<String>>> {
         Ok(self.core.query(|catalog| notes::CONFIGURED_ROOT_KEYS.load(catalog)).await?.1)
     }
 
-    /// Changes the record, which starts as `initial`. A store before format 5 keeps only the IDs, in a note (U1).
+    /// Changes the record, which starts as `initial`.
     async fn update_root_keys(&self, initial: &RootKeysRecord, change: impl Fn(&mut RootKeysRecord)) -> AdministrationResult<()> {
-        let changed = |old: Option<RootKeysRecord>| {
+        let derive = |old: Option<RootKeysRecord>| {
             let mut record = old.unwrap_or_else(|| initial.clone());
             change(&mut record);
-            record
+            AdministrationResult::Ok(Some(record))
         };
-        if self.can_record_root_keys().await? {
-            let derive = |old| AdministrationResult::Ok(Some(changed(old)));
-            return self.update_setting(Author::SETUP, RootKeysRecord::NAME_OF_SETTING, derive).await.map(drop);
-        }
-        let RootKeysRecord { of_variables, of_files, inherited, earlier, .. } = changed(None);
-        let all = BTreeSet::from_iter([of_variables, of_files, inherited, earlier].concat());
-        let add = |ids: Option<BTreeSet<String>>| {
-            let ids = ids.unwrap_or_default();
-            (!all.is_subset(&ids)).then(|| &ids | &all)
-        };
-        let access = notes::NoteAccess::new(&self.core.catalog, self.core.config.catalog_deadline);
-        notes::CONFIGURED_ROOT_KEYS.update(access, add).await?;
-        Ok(())
+        self.update_setting(Author::SETUP, RootKeysRecord::NAME_OF_SETTING, derive).await.map(drop)
     }
 
-    async fn keys_where(&self, is_wanted: impl Fn(&AccessKeyRecord) -> bool) -> AdministrationResult<Vec<String>> {
+    pub(super) async fn keys_where(&self, is_wanted: impl Fn(&AccessKeyRecord) -> bool) -> AdministrationResult<Vec<String>> {
         let list = |after: Option<String>| {
             self.core.query(move |catalog| catalog.scan_access_keys(ListAfter { after: after.clone(), limit: SCAN_PAGE }))
         };

@@ -66,10 +66,6 @@ impl Store {
         wall: WallTime,
         condition: SettingCondition,
     ) -> Result<(), StoreError> {
-        let needed = <SignOnDeadlineRecord as Registered<OfStore>>::KIND.since;
-        if self.format_for(needed).await? < needed {
-            return Ok(());
-        }
         let catalog = self.core.query(|catalog| catalog.time()).await?;
         let record = SignOnDeadlineRecord { deadline: Now { catalog, wall }.deadline(SIGN_ON_PERIOD) };
         self.put_setting(author, name, &record, condition).await

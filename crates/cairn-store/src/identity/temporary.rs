@@ -5,15 +5,14 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_catalog::UpdateAccessKey;
 use cairn_policy::{Policy, PolicyKind, Session};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::{Field, Problem};
-use cairn_types::records::Kind;
-use cairn_types::{Now, StoreFormat, WallTime};
+use cairn_types::{Now, WallTime};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -34,12 +33,10 @@ pub const ROLE_ID_PREFIX: &str = "role/";
 /// The number of concurrent commits that record a last use. Further uses are recorded by a later request.
 const RECORDINGS_MAX: usize = 2;
 const TOKEN_FORMAT: u8 = 1;
-/// Adds tags and the federated flag. Only tokens that need it use it, because release 0.2.0 rejects it.
+/// Adds tags and the federated flag.
 const TOKEN_FORMAT_EXTENDED: u8 = 2;
-/// Adds the time of issue, from store format 4 on.
+/// Adds the time of issue. New tokens have this format.
 const TOKEN_FORMAT_DATED: u8 = 3;
-/// Names the feature in an upgrade error. Older gateways reject every session token.
-const KIND: Kind = Kind { number: 0, name: "issuing temporary credentials", since: StoreFormat::V2 };
 
 /// The id of the key that stores a role. It is derived from the names, so a role ARN needs no index.
 #[must_use]
@@ -134,52 +131,22 @@ pub(crate) struct CredentialState {
     /// Opened tokens, by their sealed form, so that a session policy is not parsed for every request. Only authentic tokens are
     /// cached, so a client without credentials cannot evict any.
     tokens: Mutex<ByteCache<Box<[u8]>, Arc<OpenedToken>>>,
-    /// The highest format that the store is known to have. A format never falls (U1).
-    format: AtomicU32,
     recordings: Arc<Semaphore>,
 }
 
 impl CredentialState {
     pub(super) fn new(tokens_bytes: usize) -> Self {
-        Self {
-            tokens: Mutex::new(ByteCache::new(tokens_bytes)),
-            format: AtomicU32::new(0),
-            recordings: Arc::new(Semaphore::new(RECORDINGS_MAX)),
-        }
+        Self { tokens: Mutex::new(ByteCache::new(tokens_bytes)), recordings: Arc::new(Semaphore::new(RECORDINGS_MAX)) }
     }
 }
 
 impl Store {
-    /// The store's format. It asks the catalog only until the upgrade is finalized.
-    pub(super) async fn known_format(&self) -> StoreResult<StoreFormat> {
-        self.format_for(StoreFormat::CURRENT).await
-    }
-
-    /// The store's format, for a caller that treats all formats from `needed` on alike. It asks the catalog only until the store
-    /// has reached that format.
-    pub(super) async fn format_for(&self, needed: StoreFormat) -> StoreResult<StoreFormat> {
-        let highest = &self.settings.credentials.format;
-        let known = StoreFormat(highest.load(Ordering::Relaxed));
-        if known >= needed {
-            return Ok(known);
-        }
-        let format = self.format_status().await?.format;
-        highest.fetch_max(format.0, Ordering::Relaxed);
-        Ok(format)
-    }
-
     async fn issue_credentials(&self, request: NewSession) -> StoreResult<TemporaryCredentials> {
         let NewSession { parent, name, policy, tags, is_federated, lifetime, now } = request;
         if parent.session.is_some() {
             // The new session would lose the policy and the expiry of the first.
             return Err(StoreError::Internal("temporary credentials cannot be the parent of others".to_owned()));
         }
-        let format = self.format_for(StoreFormat::V5).await?;
-        if format < KIND.since {
-            return Err(StoreError::UpgradeRequired(KIND));
-        }
-        // An older gateway knows no session without a name (U1).
-        let name = if name.is_empty() && format < StoreFormat::V5 { Session::DEFAULT_NAME.to_owned() } else { name };
         let mut expires = Now { catalog: self.settings.time(&self.core).await?, wall: now }.deadline(lifetime);
         expires.wall = parent.expires.map_or(expires.wall, |ends| ends.min(expires.wall));
         let Credentials { access_key_id, secret, .. } = Credentials::generate_temporary(&*self.core.random);
@@ -192,7 +159,7 @@ impl Store {
             policy,
             tags,
             is_federated,
-            issued: if format >= StoreFormat::V4 { Some(now) } else { None },
+            issued: Some(now),
             expires,
         };
         let sealed = self.sealing_ring().await?.seal_token(&token.encode(), &access_key_id, &*self.core.random);
@@ -300,7 +267,6 @@ impl CredentialService for Store {
         let catalog = Arc::clone(&self.core.catalog);
         let timeout = self.core.config.catalog_deadline;
         cairn_jobs::spawn_bounded(async move {
-            // It fails in a store of format 1, which has no field for the time.
             if let Err(error) = with_timeout(timeout, catalog.commits().update_access_key(request)).await {
                 tracing::debug!(%error, "the last use of an access key was not recorded");
             }

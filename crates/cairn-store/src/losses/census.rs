@@ -24,7 +24,6 @@ use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, InlineBody, List
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
 use cairn_replica::checkpoint::Checkpoint;
-use cairn_types::StoreFormat;
 use cairn_types::records::{Extent, InlineId};
 use tokio::time::Instant;
 
@@ -276,10 +275,6 @@ impl CensusReader {
     async fn losses(&self) -> Result<Losses, JobError> {
         let mut losses = self.core.replicator.losses().await?;
         losses.retain(|_, loss| *loss != KnownLoss::Unneeded && holds(Rule::B15Unneeded));
-        // Release 0.4.0 would take an unneeded chunk for a loss that is not accepted (U1).
-        if !losses.is_empty() && self.query(self.core.catalog.format_status()).await?.format < StoreFormat::V5 {
-            losses.retain(|_, loss| *loss != KnownLoss::Accepted);
-        }
         Ok(losses)
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeterKey, MeteredBucket, Pages, UsedBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_types::records::{ByClass, Hour, MeterRecord, OtherBytes, Resolution, Size, SizeSample, TenantLimitsRecord};
-use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
+use cairn_types::{BucketId, TenantId, WallTime};
 
 use super::quota::ADDITIONAL_TIMEOUT;
 use super::{Metering, SizeLimit};
@@ -176,16 +176,8 @@ impl Sampler {
         if !has_lease? {
             return Ok(false);
         }
-        let (mut sizes, offline) = self.refresh_sizes(&metering).await;
+        let (sizes, offline) = self.refresh_sizes(&metering).await;
         let now = metering.now();
-        if !metering.is_supported().await? {
-            return Ok(false);
-        }
-        if !metering.has_format(StoreFormat::V4).await? {
-            for size in &mut sizes {
-                size.other = OtherBytes::default();
-            }
-        }
         let core = &metering.databases.first().core;
         let mut saved = match saved {
             Some(saved) => saved,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use cairn_catalog::{AddTraffic, METERED_BUCKETS_MAX, MeteredBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_types::StoreFormat;
 use cairn_types::records::{Hour, Traffic};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -142,14 +141,6 @@ impl Saver {
         self.backlog.lock().add(Hour::of(metering.now()), metering.collect_traffic());
         let Some(since) = self.backlog.lock().since else { return Ok(false) };
         self.context.set(UNSAVED_SECONDS, since.elapsed().as_secs());
-        // Drop the counts that the store's format cannot hold (U1).
-        if !metering.is_supported().await? {
-            self.backlog.lock().waiting.clear();
-        } else if !metering.has_format(StoreFormat::V4).await? {
-            for traffic in self.backlog.lock().waiting.values_mut().flat_map(BTreeMap::values_mut) {
-                traffic.bytes_replicated = 0;
-            }
-        }
         let core = &metering.databases.first().core;
         let next_batch = || self.backlog.lock().next_batch(metering.writer);
         while let Some(batch) = next_batch() {

@@ -54,8 +54,7 @@ impl WrappingCipher {
 
 /// Wraps and unwraps data keys with the keys that the service manages. An external KMS would implement this trait.
 pub trait KeyService: Send + Sync {
-    /// Wraps a data key with the current version of the key that `mode` selects. Errors: [`StoreError::Key`],
-    /// [`StoreError::UpgradeRequired`].
+    /// Wraps a data key with the current version of the key that `mode` selects. Errors: [`StoreError::Key`].
     fn wrap_key<'a>(&'a self, mode: &'a EncryptionMode, data_key: &'a DataKey) -> BoxFuture<'a, StoreResult<WrappedKey>>;
 
     /// Unwraps a version's data key. Errors: [`StoreError::Key`].

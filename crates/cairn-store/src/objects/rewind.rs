@@ -263,8 +263,8 @@ impl Store {
 
         // The start of the complete history is read after the page, so that it accounts for every version that the page lacks.
         let start = self.core.query(|catalog| catalog.history_start(bucket.id)).await?;
-        rewind.complete_since = start.map(|start| start.0.max(bucket.created_ms)).filter(|start| *start > to.0);
-        rewind.may_be_incomplete |= start.is_none() || rewind.complete_since.is_some();
+        rewind.complete_since = Some(start.0.max(bucket.created_ms)).filter(|start| *start > to.0);
+        rewind.may_be_incomplete |= rewind.complete_since.is_some();
 
         // A version that was current at `to` became noncurrent later. It can have expired only if a rule's period has passed
         // since then.

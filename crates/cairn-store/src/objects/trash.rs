@@ -119,15 +119,13 @@ impl Trash {
         }
     }
 
-    /// Stores the period of a bucket that has none, so that its deadline no longer changes. The store's format must allow it.
+    /// Stores the period of a bucket that has none, so that its deadline no longer changes.
     async fn store_period(&self, bucket: &FoundBucket, period: TrashPeriodRecord) -> CatalogResult<()> {
         let settings = vec![BucketSetting::Config(BucketConfigChange::put(&period))];
         let setting = BucketSetting::AtRevision { revision: bucket.record.revision, settings };
         let request = ConfigureBucket { bucket: bucket.id, setting };
         match with_timeout(self.deadline, self.core.catalog.commits().configure_bucket(request)).await {
-            Ok(_) | Err(CatalogError::UpgradeRequired(_) | CatalogError::PreconditionFailed | CatalogError::NoSuchBucket) => {
-                Ok(())
-            }
+            Ok(_) | Err(CatalogError::PreconditionFailed | CatalogError::NoSuchBucket) => Ok(()),
             Err(error) => Err(error),
         }
     }

@@ -47,7 +47,7 @@ impl BucketTally {
         }
         let key = |bucket| Key::of(&[u8::from(is_noncurrent)]).then_number(bucket).bytes();
         let end = key(next.unwrap_or(u64::MAX));
-        let (Some(revision), stored) = read(core, key(first), &end).await? else { return Ok(()) };
+        let (revision, stored) = read(core, key(first), &end).await?;
         let unfinished = match next {
             Some(next) => self.counted.split_off(&next),
             None => BTreeMap::new(),
@@ -66,16 +66,15 @@ impl BucketTally {
     }
 }
 
-/// Returns the note's revision if the store's format has entries, and the entries in a range.
-async fn read(core: &Core, mut from: Bytes, end: &[u8]) -> CatalogResult<(Option<u64>, BTreeMap<Bytes, Bytes>)> {
+/// Returns the note's revision, and the entries in a range.
+async fn read(core: &Core, mut from: Bytes, end: &[u8]) -> CatalogResult<(u64, BTreeMap<Bytes, Bytes>)> {
     let mut entries = BTreeMap::new();
     loop {
         let found = BUCKET_CLASSES.entries(core.notes(), &[], &from, PAGE).await?;
         entries.extend(found.page.entries.into_iter().filter(|(key, _)| **key < *end));
         match found.next.filter(|next| **next < *end) {
             Some(next) => from = next,
-            None if found.is_supported => return Ok((Some(found.revision), entries)),
-            None => return Ok((None, entries)),
+            None => return Ok((found.revision, entries)),
         }
     }
 }

@@ -18,7 +18,7 @@ use cairn_replica::catalog_port::{PortResult, with_timeout};
 use cairn_replica::checkpoint::Checkpoint;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{BlobRecord, Body, Extent, ManifestId, StorageClass, VersionRow};
-use cairn_types::{BlobId, CatalogTime, StoreFormat};
+use cairn_types::{BlobId, CatalogTime};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -199,15 +199,8 @@ impl ClassScan {
         if progress.running.is_none() && is_last_recent {
             return Ok(None);
         }
-        let is_finalized = self.query(self.core.catalog.format_status()).await?.format >= StoreFormat::V3;
         if !has_layout {
-            if !is_finalized {
-                return Ok(None);
-            }
             return Ok(Some(ClassPosition { layouts, began: now.0, only_counts, ..ClassPosition::default() }));
-        }
-        if !is_finalized {
-            return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize-format --apply`".into());
         }
         // Queueing an empty list cancels the tasks of other layouts at once.
         self.core.replicator.queue_conversions(&[layouts.erasure_coded, layouts.shared_disks], &[]).await?;

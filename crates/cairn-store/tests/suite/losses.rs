@@ -147,19 +147,6 @@ async fn a_census_can_be_paused_and_continues_after_a_restart() {
     assert!(rows_examined(&world) < ROWS * 3 / 2, "the first of the two scans was nearly finished");
 }
 
-/// U1: release 0.4.0 knows only lost and accepted chunks.
-#[tokio::test(start_paused = true)]
-async fn b15_an_acceptance_stays_until_the_upgrade_is_finalized() {
-    let world = with_excerpt(StoreFormat::V4).await;
-    assert_eq!(world.store.accept_losses(false).await.unwrap().chunks, 1);
-    world.delete("z", None).await;
-    sleep(SETTLE).await;
-    assert_eq!(known_losses(&world).await, [KnownLoss::Accepted]);
-    world.catalog.raise_format(StoreFormat::V5).await.unwrap();
-    sleep(SETTLE).await;
-    assert_eq!(known_losses(&world).await, [KnownLoss::Unneeded]);
-}
-
 #[tokio::test(start_paused = true)]
 async fn b15_a_lost_part_is_listed_with_its_upload_and_ends_with_its_object() {
     let world = world(StoreFormat::CURRENT).await;

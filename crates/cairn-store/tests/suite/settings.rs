@@ -94,7 +94,7 @@ async fn a_change_by_another_gateway_is_seen_within_a_second() {
 async fn store_settings_and_buckets_by_id_are_at_most_a_second_stale() {
     let world = World::new().await;
     let store = &world.store;
-    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     let motto = async || store.setting::<Motto>("a").await.unwrap().map(|motto| motto.0);
     let elsewhere = async |text| {
         let request = ChangeStoreSetting { name: "a".to_owned(), change: put_motto(text), condition: SettingCondition::None };

@@ -11,12 +11,12 @@ use cairn_types::{StoreFormat, WallTime};
 
 use super::World;
 
-/// A queue that gets every new object, in a store of format 3.
+/// A queue that gets every new object.
 struct Queue<'a>(&'a World<'a>, u64);
 
 impl<'a> Queue<'a> {
     async fn subscribe(world: &'a World<'a>) -> Self {
-        world.catalog.raise_format(StoreFormat::V3).await.unwrap();
+        world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
         let id = String::new();
         let arn = String::new();
         let remote = "hook".to_owned();
@@ -57,7 +57,7 @@ impl<'a> Queue<'a> {
 }
 
 /// U1: release 0.3.0 cannot read a change with a requester.
-pub async fn name_their_requester_from_format_4_on(world: &World<'_>) {
+pub async fn name_their_requester(world: &World<'_>) {
     let queue = Queue::subscribe(world).await;
     let requester = Requester { request_id: "R".into(), host_id: "H".into(), address: Some("::1".into()), access_key_id: None };
     let submitter = Submitter::new(Party::Unverified, std::time::Duration::from_mins(1), Some(Arc::new(requester.clone())));
@@ -65,12 +65,10 @@ pub async fn name_their_requester_from_format_4_on(world: &World<'_>) {
         let request = world.put_request(name, 1, cairn_catalog::NewContent::Inline("data".into()));
         Commits::new(&*world.catalog, Some(&submitter)).put_version(request).await.unwrap()
     };
-    put("old").await;
-    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
     put("new").await;
     world.put("of a job", 1, "data").await;
     let found: Vec<_> = queue.read().await.changes.into_iter().map(|change| change.record.requester).collect();
-    assert_eq!(found, [None, Some(requester), None]);
+    assert_eq!(found, [Some(requester), None]);
 }
 
 /// N7: no order of the worker's and an administrator's commits lets an event pass an earlier one of its key.
@@ -82,8 +80,6 @@ pub async fn wait_behind_a_rejected_one(world: &World<'_>) {
     let changes: [Change; 4] = queue.read().await.changes.try_into().unwrap();
     let [first, other, second, third] = changes.each_ref().map(|change| change.sequence);
     let reject = || QueueUpdate::Reject(Box::new(changes[0].clone()), "400".to_owned());
-    assert!(matches!(queue.update(reject()).await, Err(CatalogError::UpgradeRequired(_))), "U1");
-    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
     for _ in 0..2 {
         queue.update(reject()).await.unwrap();
     }
@@ -104,20 +100,20 @@ pub async fn wait_behind_a_rejected_one(world: &World<'_>) {
 pub async fn history_starts_after_the_last_lost_version(world: &World<'_>) {
     let start = async || world.catalog.history_start(world.bucket).await.unwrap();
     let unversioned = world.put("key", 1, "data").await;
-    assert_eq!(start().await, None);
-    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
-    assert!(start().await >= Some(unversioned.last_modified));
+    // A store of an old format has not recorded its gaps.
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
+    assert!(start().await >= unversioned.last_modified);
 
     let pass = async || world.subject.pass(std::time::Duration::from_secs(5)).await;
     pass().await;
     let unversioned = world.put("key", 2, "data").await;
     world.set_versioning(Versioning::Enabled).await;
-    let enabled: WallTime = start().await.unwrap();
+    let enabled: WallTime = start().await;
     assert!(enabled >= unversioned.last_modified);
     pass().await;
     let version = world.put("key", 3, "data").await;
     world.delete("key", None).await.unwrap();
-    assert_eq!(start().await, Some(enabled), "a delete marker destroys nothing");
+    assert_eq!(start().await, enabled, "a delete marker destroys nothing");
     world.delete("key", Some(version.version_id)).await.unwrap();
-    assert!(start().await >= Some(version.last_modified));
+    assert!(start().await >= version.last_modified);
 }

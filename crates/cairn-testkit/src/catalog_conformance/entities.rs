@@ -34,12 +34,11 @@ fn key(id: &str) -> AccessKeyName {
     AccessKeyName { access_key_id: id.to_owned() }
 }
 
-/// U1, R3: entities need format 4, and each change raises the epoch. A key's lookup has everything that decides for it.
+/// R3: each change raises the epoch. A key's lookup has everything that decides for it.
 pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
     let catalog = &world.catalog;
     let tenant = world.tenant;
-    expect_error(create(world, User, "early", &[]).await, &CatalogError::UpgradeRequired(EntityRecord::KIND));
-    catalog.raise_format(StoreFormat::V4).await.unwrap();
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     let epoch = catalog.settings_epoch().await.unwrap();
     let policy = create(world, Policy, "read", &[]).await.unwrap();
     assert!(catalog.settings_epoch().await.unwrap() > epoch);
@@ -90,7 +89,7 @@ pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
 
 /// A6: `user/NAME` in a policy never means both a user and another's key.
 pub async fn share_no_name_with_a_key(world: &World<'_>) {
-    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     create_key(world, "app", None).await.unwrap();
     expect_error(create(world, User, "app", &[]).await, &CatalogError::Exists("access key"));
     let ann = create(world, User, "ann", &[]).await.unwrap();
@@ -104,7 +103,7 @@ pub async fn share_no_name_with_a_key(world: &World<'_>) {
 
 /// A6.
 pub async fn let_an_owner_enable_only_what_they_disabled(world: &World<'_>) {
-    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     create_key(world, "K", None).await.unwrap();
     let set = async |enabled, is_by_owner| {
         world

@@ -20,7 +20,7 @@ async fn configure(world: &World<'_>, setting: BucketSetting) {
 }
 
 async fn enter(world: &World<'_>, phase: ImportPhase) {
-    world.catalog.raise_format(StoreFormat::V3).await.unwrap();
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     world.set_versioning(Versioning::Enabled).await;
     let record = ImportRecord {
         remote: "old".to_owned(),

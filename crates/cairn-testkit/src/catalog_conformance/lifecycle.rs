@@ -55,7 +55,7 @@ async fn configure(world: &World<'_>, setting: BucketSetting) -> CatalogResult<(
 }
 
 async fn set_rules(world: &World<'_>, rules: Vec<LifecycleRule>) {
-    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     configure(world, BucketSetting::Config(BucketConfigChange::put(&record(rules)))).await.unwrap();
 }
 
@@ -107,10 +107,8 @@ async fn run_pass(world: &World<'_>, rows_max: u32) -> LifecycleCounts {
     }
 }
 
-/// Only buckets with an enabled rule are listed, and only in a finalized store (U1).
+/// Only buckets with an enabled rule are listed.
 pub async fn lists_only_buckets_with_enabled_rules(world: &World<'_>) {
-    let early = configure(world, BucketSetting::Config(BucketConfigChange::put(&record(vec![expire("", 1)])))).await;
-    assert!(matches!(early, Err(CatalogError::UpgradeRequired(_))), "{early:?}");
     set_rules(world, vec![LifecycleRule { is_enabled: false, ..expire("", 1) }]).await;
     assert_eq!(progress(world).await, None);
     set_rules(world, vec![expire("", 1)]).await;

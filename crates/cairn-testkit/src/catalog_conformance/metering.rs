@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::{AddTraffic, CatalogError, ExchangeDemand, ListMeters, MeteredBucket};
+use cairn_catalog::{AddTraffic, ExchangeDemand, ListMeters, MeteredBucket};
 use cairn_types::records::{ByClass, Hour, Meter, Resolution, Size, SizeSample, Traffic, Versioning};
 use cairn_types::{StoreFormat, WallTime};
 
@@ -21,9 +21,7 @@ fn reads(world: &World<'_>, writer: u64, batch: u64, hour: Hour, reads: u64) -> 
 
 /// Raises the format, and returns the current day by the catalog's wall clock.
 async fn begin(world: &World<'_>) -> u64 {
-    let refused = world.catalog.add_traffic(reads(world, 1, 1, Hour(0), 1)).await;
-    assert!(matches!(refused, Err(CatalogError::UpgradeRequired(_))), "U1: {refused:?}");
-    world.catalog.raise_format(StoreFormat::V3).await.unwrap();
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     Hour::of(WallTime(world.catalog.time().await.unwrap().0)).day()
 }
 
@@ -84,12 +82,10 @@ pub async fn forget_the_demand_of_a_silent_gateway(world: &World<'_>) {
 }
 
 /// M5: a quota bounds names, metadata and tags by this count.
-pub async fn count_the_text_of_each_row_from_format_4_on(world: &World<'_>) {
+pub async fn count_the_text_of_each_row(world: &World<'_>) {
     let text = async || world.catalog.usage(world.bucket).await.unwrap().text_bytes;
     let row = |name: &str, number| name.len() as u64 + Size::attributes(&attributes(number).metadata, &Vec::new());
-    let older = world.put("older", 1, "x").await.version_id;
-    assert_eq!(text().await, 0, "U1");
-    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
+    world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     world.put("name", 1, "x").await;
     world.put("name", 1000, "x").await;
     assert_eq!(text().await, row("name", 1000));
@@ -109,7 +105,4 @@ pub async fn count_the_text_of_each_row_from_format_4_on(world: &World<'_>) {
     assert!(text().await > 4 + "large".len() as u64 + "test/upload".len() as u64);
     world.catalog.commits().abort_upload(upload).await.unwrap();
     assert_eq!(text().await, 4);
-    // A row does not record whether it was counted, so its deletion subtracts its text, down to zero.
-    world.delete("older", Some(older)).await.unwrap();
-    assert_eq!(text().await, 0);
 }

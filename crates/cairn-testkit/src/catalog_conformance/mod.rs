@@ -142,14 +142,14 @@ pub async fn run_all(make: &Make) {
         lifecycle::decides_again_in_the_commit;
         lifecycle::rejects_a_batch_that_may_be_out_of_date;
         lifecycle::applies_rules_that_are_not_stored;
-        changes::name_their_requester_from_format_4_on;
+        changes::name_their_requester;
         changes::wait_behind_a_rejected_one;
         changes::history_starts_after_the_last_lost_version;
         imports::keep_foreign_ids;
         imports::commit_only_on_the_state_that_was_read;
         metering::count_each_batch_once;
         metering::weigh_sizes_by_time;
-        metering::count_the_text_of_each_row_from_format_4_on;
+        metering::count_the_text_of_each_row;
         metering::prune_only_what_is_too_old;
         metering::forget_the_demand_of_a_silent_gateway;
         notes::change_only_by_compare_and_swap;
@@ -185,7 +185,8 @@ pub async fn run_all(make: &Make) {
         entities::let_an_owner_enable_only_what_they_disabled;
         store_settings::change_under_their_conditions;
         store_settings::are_listed_by_kind_and_prefix;
-        upgrade::writes_format_1_until_finalized;
+        upgrade::writes_a_new_kind_only_once_finalized;
+        upgrade::writes_an_issuer_only_once_finalized;
         upgrade::moves_tags_and_cors_when_they_are_next_written;
         upgrade::keeps_a_new_kind_of_bucket_configuration;
         upgrade::keeps_extended_attributes;

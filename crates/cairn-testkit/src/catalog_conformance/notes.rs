@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_catalog::notes::VOLUME_INDEX;
 use cairn_catalog::{
-    AddLocatorsBatch, CatalogError, FoundNote, ImportRows, ImportedRow, ListNoteEntries, MoveLocatorsBatch, NOTE_LENGTH_MAX,
+    AddLocatorsBatch, FoundNote, ImportRows, ImportedRow, ListNoteEntries, MoveLocatorsBatch, NOTE_LENGTH_MAX,
     NOTE_NAME_LENGTH_MAX, SaveNote, SaveNoteEntries,
 };
 use cairn_types::StoreFormat;
@@ -64,20 +64,19 @@ pub async fn change_their_entries_atomically(world: &World<'_>) {
         let request = ListNoteEntries { name: "a".to_owned(), prefix: text(prefix), from: text(from), limit };
         let found = UntypedNotes(catalog).note_entries(request).await.unwrap();
         let entries = found.page.entries.iter().map(|(key, value)| String::from_utf8([&key[..], value].concat()).unwrap());
-        (found.note.map(|note| note.revision), entries.collect::<Vec<_>>().join(" "), found.page.is_truncated, found.is_supported)
+        (found.note.map(|note| note.revision), entries.collect::<Vec<_>>().join(" "), found.page.is_truncated)
     };
-    assert!(matches!(change("a", 0, None, &[("x1", Some("A"))]).await, Err(CatalogError::UpgradeRequired(_))));
-    assert_eq!(list("", "", 9).await, (None, String::new(), false, false));
-    catalog.raise_format(StoreFormat::V3).await.unwrap();
+    assert_eq!(list("", "", 9).await, (None, String::new(), false));
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     let generation = catalog.zones().await.unwrap().generation;
     assert_eq!(change("a", 0, Some(generation), &[("x1", Some("A")), ("x2", Some("B")), ("y", Some("C"))]).await, Ok(true));
     assert_eq!(change("ax", 0, None, &[("3", Some("of another note"))]).await, Ok(true));
     assert_eq!(change("a", 0, None, &[("x1", None)]).await, Ok(false), "the revision is old");
     assert_eq!(change("a", 1, Some(generation + 1), &[("x1", None)]).await, Ok(false), "the generation differs");
-    assert_eq!(list("", "", 2).await, (Some(1), "x1A x2B".to_owned(), true, true));
-    assert_eq!(list("x", "x2", 2).await, (Some(1), "x2B".to_owned(), false, true));
+    assert_eq!(list("", "", 2).await, (Some(1), "x1A x2B".to_owned(), true));
+    assert_eq!(list("x", "x2", 2).await, (Some(1), "x2B".to_owned(), false));
     assert_eq!(change("a", 1, None, &[("x1", None), ("y", Some("D"))]).await, Ok(true));
-    assert_eq!(list("", "", 9).await, (Some(2), "x2B yD".to_owned(), false, true));
+    assert_eq!(list("", "", 9).await, (Some(2), "x2B yD".to_owned(), false));
 }
 
 /// B8: a commit of locators writes its index entries, and a migration makes the index job start again.
@@ -92,8 +91,7 @@ pub async fn hold_the_index_by_volume(world: &World<'_>) {
         let batch = AddLocatorsBatch { session, additions: Vec::new(), index_keys: vec![Bytes::from_static(key)] };
         catalog.add_locators(batch).await.unwrap();
     };
-    add(b"too early").await;
-    catalog.raise_format(StoreFormat::V3).await.unwrap();
+    catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
     add(b"added").await;
     let batch = MoveLocatorsBatch { session, moves: Vec::new(), index_keys: vec![Bytes::from_static(b"moved")] };
     catalog.move_locators(batch).await.unwrap();

@@ -23,13 +23,13 @@ async fn change(world: &World<'_>, name: &str, change: KindChange<OfStore>, cond
     world.catalog.commits().change_store_setting(ChangeStoreSetting { name: name.to_owned(), change, condition }).await
 }
 
-/// U1: a setting needs format 2. R3: a change raises the settings epoch. Of racing conditional writers, one wins.
+/// U1: a new kind needs its format. R3: a change raises the settings epoch. Of racing conditional writers, one wins.
 pub async fn change_under_their_conditions(world: &World<'_>) {
     let catalog = &world.catalog;
     let read = async || catalog.store_setting(StoreSettingName { kind: KIND.number, name: "a".to_owned() }).await.unwrap();
     let epoch = async || catalog.settings_epoch().await.unwrap();
     assert_eq!(change(world, "a", put_motto("early"), SettingCondition::None).await, Err(CatalogError::UpgradeRequired(KIND)));
-    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     assert_eq!(read().await, None);
 
     let before = epoch().await;
@@ -60,7 +60,7 @@ pub async fn change_under_their_conditions(world: &World<'_>) {
 
 /// A listing has one kind, in the order of the names.
 pub async fn are_listed_by_kind_and_prefix(world: &World<'_>) {
-    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     for name in ["b/2", "", "b/1", "a", "c"] {
         change(world, name, put_motto(name), SettingCondition::None).await.unwrap();
     }

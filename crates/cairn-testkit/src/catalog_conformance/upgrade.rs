@@ -4,11 +4,13 @@ use bytes::Bytes;
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{
     BUCKET_CONFIG_LENGTH_MAX, BucketPart, BucketSetting, CatalogError, CatalogResult, ChangeVersion, ConfigureBucket,
-    CreateBucket, CreateUpload, DeleteBucket, ExpectedVersion, ListRows, ListedPart, NewContent, UploadName, Written,
+    CreateAccessKey, CreateBucket, CreateUpload, DeleteBucket, ExpectedVersion, ImportRows, ImportedRow, KeySource, ListRows,
+    ListedPart, NewContent, UpdateAccessKey, UploadName, Written,
 };
 use cairn_types::codec::{Field, Problem, Record};
 use cairn_types::records::{
-    BucketTagsRecord, CorsRecord, Kind, KindChange, OfBucket, Registered, UploadAttributes, VersionChange, Versioning,
+    BucketTagsRecord, CorsRecord, KeyDetails, KeyIssuer, KeyOrigin, Kind, KindChange, OfBucket, Registered, UploadAttributes,
+    VersionChange, Versioning,
 };
 use cairn_types::{ObjectMetadata, StoreFormat, VersionId};
 
@@ -33,7 +35,7 @@ impl Record for Motto {
 }
 
 impl<Scope> Registered<Scope> for Motto {
-    const KIND: Kind = Kind { number: 255, name: "a motto", since: StoreFormat::V2 };
+    const KIND: Kind = Kind { number: 255, name: "a motto", since: StoreFormat::CURRENT };
 }
 
 /// Sets the motto.
@@ -91,13 +93,14 @@ async fn put_tags_and_cors(world: &World<'_>, team: &str) -> Vec<(String, String
     tags
 }
 
-/// U1: nothing of format 2 is written until the format is raised, and the format never falls.
-pub async fn writes_format_1_until_finalized(world: &World<'_>) {
+/// U1: no new kind is written until the format is raised, and the format never falls.
+pub async fn writes_a_new_kind_only_once_finalized(world: &World<'_>) {
     let formats = async || {
         let status = world.catalog.format_status().await.unwrap();
         (status.format, status.fence.oldest_allowed)
     };
-    assert_eq!(formats().await, (StoreFormat::V1, StoreFormat::V1));
+    world.catalog.migrate_format().await.unwrap();
+    assert_eq!(formats().await, (StoreFormat::OLDEST, StoreFormat::OLDEST));
     put_tags_and_cors(world, "alps").await;
     world.put("plain", 1, "text").await;
     let refused = Err(CatalogError::UpgradeRequired(<Motto as Registered<OfBucket>>::KIND));
@@ -121,17 +124,17 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
     };
     assert_eq!(world.catalog.commits().create_bucket(early.clone()).await.map(drop), refused);
     assert_eq!(world.object_names("", None).await, ["plain"]);
-    assert_eq!(row_counts(world).await, [0, 1, 1]);
+    assert_eq!(row_counts(world).await, [2, 0, 0]);
 
     let unknown = world.catalog.raise_format(StoreFormat(StoreFormat::CURRENT.0 + 1)).await;
     assert!(matches!(unknown, Err(CatalogError::Refused(_))), "{unknown:?}");
     let freeze = world.catalog.freeze_writes().await.unwrap();
-    assert!(matches!(world.catalog.raise_format(StoreFormat::V2).await, Err(CatalogError::Unavailable(_))));
+    assert!(matches!(world.catalog.raise_format(StoreFormat::CURRENT).await, Err(CatalogError::Unavailable(_))));
     drop(freeze);
-    assert_eq!(formats().await, (StoreFormat::V1, StoreFormat::V1));
-    for format in [StoreFormat::V2, StoreFormat::V2, StoreFormat::V1] {
+    assert_eq!(formats().await, (StoreFormat::OLDEST, StoreFormat::OLDEST));
+    for format in [StoreFormat::CURRENT, StoreFormat::CURRENT, StoreFormat::V1] {
         world.catalog.raise_format(format).await.unwrap();
-        assert_eq!(formats().await, (StoreFormat::V2, StoreFormat::V2));
+        assert_eq!(formats().await, (StoreFormat::CURRENT, StoreFormat::CURRENT));
     }
     let created = world.catalog.commits().create_bucket(early).await.unwrap();
     let stored = world.catalog.bucket(created.id).await.unwrap().unwrap().config;
@@ -152,10 +155,34 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
     }
 }
 
+/// U3: the previous release cannot decode a key with an issuer.
+pub async fn writes_an_issuer_only_once_finalized(world: &World<'_>) {
+    let issuer = Some(KeyIssuer::Cosi { bucket: "shop/photos".to_owned(), account: "ba-1".to_owned() });
+    for (format, id, stored) in [(StoreFormat::OLDEST, "EARLY", None), (StoreFormat::CURRENT, "LATE", issuer.clone())] {
+        world.catalog.raise_format(format).await.unwrap();
+        let request = CreateAccessKey {
+            access_key_id: id.to_owned(),
+            account: world.account,
+            sealed_secret: Bytes::new(),
+            grants: Vec::new(),
+            expires: None,
+            description: String::new(),
+            details: KeyDetails { origin: KeyOrigin { issuer: issuer.clone(), ..KeyOrigin::default() }, ..KeyDetails::default() },
+            source: KeySource::Generated,
+        };
+        assert_eq!(world.catalog.commits().create_access_key(request).await.unwrap().record.details.origin.issuer, stored);
+        let update = UpdateAccessKey { issuer: issuer.clone(), ..UpdateAccessKey::of("EARLY") };
+        assert_eq!(world.catalog.commits().update_access_key(update).await.unwrap().record.details.origin.issuer, stored);
+    }
+}
+
 /// Rows of format 1 stay readable after the upgrade, and a deleted setting does not come back from its old table.
 pub async fn moves_tags_and_cors_when_they_are_next_written(world: &World<'_>) {
-    let old = put_tags_and_cors(world, "alps").await;
-    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    let old = vec![("team".to_owned(), "alps".to_owned())];
+    let row = |table, value| ImportedRow::Plain { table, key: tables::bucket_key(world.bucket), value: Some(value) };
+    let tags = row(tables::BUCKET_TAGS, BucketTagsRecord { tags: old.clone() }.encode());
+    let cors = row(tables::BUCKET_CORS, CorsRecord { rules: vec![cors_rule()] }.encode());
+    world.catalog.import_rows(ImportRows { session: world.session, rows: vec![tags, cors] }).await.unwrap();
     assert_eq!(tags_of(world, world.bucket).await, Ok(old));
     configure(world, BucketSetting::Config(KindChange::delete::<BucketTagsRecord>())).await.unwrap();
     assert_eq!((tags_of(world, world.bucket).await, row_counts(world).await), (Ok(Vec::new()), [0, 0, 1]));
@@ -166,7 +193,7 @@ pub async fn moves_tags_and_cors_when_they_are_next_written(world: &World<'_>) {
 /// R3: a change raises the settings epoch. A kind belongs to one bucket, has a size limit, and is deleted with the bucket.
 pub async fn keeps_a_new_kind_of_bucket_configuration(world: &World<'_>) {
     let catalog = &world.catalog;
-    catalog.raise_format(StoreFormat::V2).await.unwrap();
+    catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     let other = world.make_bucket("other", Versioning::Unversioned).await;
     let motto = async |bucket| catalog.bucket(bucket).await.unwrap().unwrap().config.get::<Motto>().unwrap().cloned();
     let epoch = catalog.settings_epoch().await.unwrap();
@@ -181,7 +208,7 @@ pub async fn keeps_a_new_kind_of_bucket_configuration(world: &World<'_>) {
 
 /// An attribute stays with its version through overwrites, other changes and multipart completion.
 pub async fn keeps_extended_attributes(world: &World<'_>) {
-    world.catalog.raise_format(StoreFormat::V2).await.unwrap();
+    world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     let world = &world.in_bucket(world.make_bucket("versioned", Versioning::Enabled).await);
     // On PostgreSQL the state machine commits the first write, and the fast path the others.
     let mut versions = Vec::new();

@@ -1,14 +1,13 @@
-//! Access keys, with the fields that formats 2 and 4 add.
+//! Access keys.
 
 use bytes::Bytes;
 
-use super::{EntityId, Grant, Kind};
-use crate::StoreFormat;
+use super::{EntityId, Grant};
 use crate::codec::{Field, Problem, Record, fields, numbered};
 use crate::object::{AccountId, TenantId};
 use crate::time::{CatalogTime, Now, WallTime};
 
-/// The fields of an access key that need store format 2. A key that has none of them is written in format 1 (U1).
+/// The fields of an access key that its first encoding lacks. A key that has none of them keeps that encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct KeyDetails {
     /// Whether the key acts as its account instead of having grants.
@@ -21,11 +20,11 @@ pub struct KeyDetails {
     pub role: Option<RoleRecord>,
     /// When the key last signed a request, approximately.
     pub last_used: Option<WallTime>,
-    /// Who created the key, and whose it is. It needs store format 4.
+    /// Who created the key, and whose it is.
     pub origin: KeyOrigin,
 }
 
-/// The fields of an access key that need store format 4 (ADR 55).
+/// Where a key is from, and whose it is (ADR 55).
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct KeyOrigin {
     /// Who created the key, as the audit log names them.
@@ -36,6 +35,24 @@ pub struct KeyOrigin {
     pub manages_users: bool,
     /// Whether its owner has disabled the key, and may therefore enable it (A6).
     pub is_disabled_by_owner: bool,
+    /// Absent in a key from before store format 6, so read it with [`crate::sentences::issuer`].
+    pub issuer: Option<KeyIssuer>,
+}
+
+/// Who has issued a key or a role, and therefore replaces and revokes it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(missing_docs, reason = "each variant describes its fields")]
+pub enum KeyIssuer {
+    /// No program manages the key.
+    Administrator,
+    /// The manifest of a bucket, for one of its users or for the default user. A fixed key is from a Secret.
+    Manifest { bucket: String, user: Option<String>, is_fixed: bool },
+    /// The operator, for a Bucket resource and one of its users or the default user.
+    Operator { namespace: String, name: String, uid: String, user: Option<String> },
+    /// The COSI driver, for the IDs of a bucket and of a BucketAccess.
+    Cosi { bucket: String, account: String },
+    /// An import of another product's user. Keys that releases before 0.4.0 have imported have no source.
+    Import { product: String, source: Option<String>, user: String },
 }
 
 /// The user or the person that a key belongs to.
@@ -62,10 +79,6 @@ impl KeyOrigin {
 }
 
 impl KeyDetails {
-    /// Names the feature in an upgrade error. The number is not stored.
-    pub const KIND: Kind =
-        Kind { number: 0, name: "a role, or a key with a scope, an expiry or its own buckets,", since: StoreFormat::V2 };
-
     /// Whether format 1 can represent the key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -100,7 +113,14 @@ pub struct RoleRecord {
 }
 
 fields!(KeyDetails { own_buckets, scope, expires_wall, role, last_used; origin });
-fields!(KeyOrigin { creator, owner, manages_users, is_disabled_by_owner });
+fields!(KeyOrigin { creator, owner, manages_users, is_disabled_by_owner; issuer });
+numbered!(KeyIssuer, "a key's issuer" {
+    1 => Administrator,
+    2 => Manifest { bucket, user, is_fixed },
+    3 => Operator { namespace, name, uid, user },
+    4 => Cosi { bucket, account },
+    5 => Import { product, source, user },
+});
 numbered!(KeyOwner, "a key's owner" { 1 => User(id), 2 => Person(id) });
 fields!(KeyScopeRecord { prefix, no_delete, deletable_prefix, policy });
 fields!(RoleRecord { name, issuer, subjects, claims });
@@ -109,7 +129,6 @@ impl Record for AccessKeyRecord {
     const NAME: &'static str = "access key";
     const FORMAT: u8 = 2;
 
-    /// A gateway that knows only format 1 cannot decode a scoped key, so it rejects the key instead of ignoring its scope.
     fn format(&self) -> u8 {
         if self.details.is_empty() { 1 } else { 2 }
     }

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::{Access, Kind, Tags};
+use super::{Access, Tags};
 use crate::codec::{fields, numbered, record, transparent};
-use crate::{AccountId, StoreFormat, TenantId, WallTime};
+use crate::{AccountId, TenantId, WallTime};
 
 /// Identifies an entity. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -120,9 +120,6 @@ impl EntityId {
 }
 
 impl EntityRecord {
-    /// Names the feature in an upgrade error. The number is not stored.
-    pub const KIND: Kind = Kind { number: 0, name: "managing users, groups and policies", since: StoreFormat::V4 };
-
     /// An enabled entity without links and policies.
     #[must_use]
     pub fn new(kind: EntityKind, name: &str, account: AccountId, created: WallTime) -> Self {

@@ -71,9 +71,18 @@ pub struct ImportedKeyRecord {
     pub failure: Option<String>,
     /// Whether the source changed after the switch.
     pub has_changed: bool,
+    /// Whether an administrator has accepted what is `unreadable`. Absent before store format 6, so read it with
+    /// [`crate::sentences::is_accepted`].
+    pub is_accepted: Option<bool>,
 }
 
 impl ImportedKeyRecord {
+    /// Records why a version was left out, which no administrator has accepted yet. `None` means that none was.
+    pub fn leave_out(&mut self, why: Option<String>) {
+        self.is_accepted = why.as_ref().map(|_| false);
+        self.unreadable = why;
+    }
+
     /// Whether the import's report lists this key.
     #[must_use]
     pub fn is_reported(&self) -> bool {
@@ -139,6 +148,9 @@ pub struct ImportProgress {
     pub finished: Option<ImportPass>,
     /// Why the job cannot continue, and whether that needs an administrator.
     pub error: Option<(String, bool)>,
+    /// Whether the `error` is an emptied source (I7). Absent before store format 6, so read it with
+    /// [`crate::sentences::is_emptied`].
+    pub is_emptied: Option<bool>,
 }
 
 numbered!(ImportPhase, "an import's phase" { 1 => Copying, 2 => Switched, 3 => Complete, 4 => Closed, 5 => Cancelled });
@@ -154,11 +166,11 @@ fields!(ImportRecord {
     documents,
     notes
 });
-fields!(ImportedKeyRecord { revision, is_settled, digest, null_digest, is_unverified, unreadable, failure, has_changed });
+fields!(ImportedKeyRecord { revision, is_settled, digest, null_digest, is_unverified, unreadable, failure, has_changed; is_accepted });
 fields!(ImportCounts { versions, bytes, imported, unverified, unreadable, failed, changed });
 fields!(ImportPass { phase, request, position, counts });
 fields!(ImportSurvey { position, is_finished, versions, bytes });
-fields!(ImportProgress { requested, survey, running, finished, error });
+fields!(ImportProgress { requested, survey, running, finished, error; is_emptied });
 record!(ImportRecord, "import");
 record!(ImportedKeyRecord, "imported key");
 record!(ImportProgress, "import progress");

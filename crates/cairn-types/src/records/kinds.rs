@@ -23,17 +23,17 @@ use super::{RetiredNameRecord, SignOnDeadlineRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
-/// Registers the kinds of one scope: number, record type, name in error messages, and first store format.
+/// Registers the kinds of one scope: number, record type, name in error messages, and the first store format if the previous
+/// release lacks it.
 macro_rules! register {
-    ($scope:ty; $($number:literal => $type:ident, $name:literal, $since:ident;)*) => {
+    ($scope:ty; $($number:literal => $type:ident, $name:literal $(, $since:ident)?;)*) => {
         $(impl Registered<$scope> for $type {
-            const KIND: Kind = Kind { number: $number, name: $name, since: StoreFormat::$since };
+            const KIND: Kind = Kind { number: $number, name: $name, since: [$(StoreFormat::$since,)? StoreFormat::OLDEST][0] };
         })*
         const _: () = {
             #[allow(dead_code, reason = "makes the compiler reject a duplicate number")]
             #[allow(clippy::enum_variant_names, reason = "the variants are named after the record types")]
             enum Unique { $($type = $number),* }
-            $(assert!(StoreFormat::$since.0 > 1 || $number <= <$scope>::FORMAT_1_KINDS, "a new kind needs a format after 1");)*
         };
     };
 }
@@ -41,84 +41,69 @@ macro_rules! register {
 // The numbers are stored and never change. 255 is reserved for tests. A gateway ignores kinds that it does not know, so a kind
 // that is added after a release needs a new store format (U1), unless it decides nothing (ADR 90).
 register! { OfBucket;
-    1 => BucketTagsRecord, "bucket tagging", V1;
-    2 => CorsRecord, "CORS", V1;
-    3 => PolicyRecord, "a bucket policy", V2;
-    4 => AclRecord, "a bucket ACL", V2;
-    5 => OwnershipRecord, "enabling ACLs", V2;
-    6 => PublicPrefixesRecord, "public access", V2;
-    7 => WebsiteRecord, "a website configuration", V2;
-    8 => LifecycleRecord, "a lifecycle configuration", V2;
-    9 => EncryptionRecord, "default encryption", V2;
-    10 => ImportRecord, "an import", V3;
-    11 => NotificationRecord, "a notification configuration", V3;
-    12 => ReplicationRecord, "a replication configuration", V3;
-    13 => RateLimitRecord, "a rate limit", V3;
-    14 => MetadataQuotaRecord, "a quota for metadata", V4;
-    15 => TrashRecord, "the terms of the trash", V4;
-    16 => LoggingRecord, "server access logging", V5;
-    25 => TrashPeriodRecord, "a deadline in the trash", V5;
-    30 => MfaDeleteRecord, "MFA delete", V5;
-    31 => AccelerationRecord, "Transfer Acceleration", V5;
-    32 => AppliedFieldsRecord, "a manifest", V5;
+    1 => BucketTagsRecord, "bucket tagging";
+    2 => CorsRecord, "CORS";
+    3 => PolicyRecord, "a bucket policy";
+    4 => AclRecord, "a bucket ACL";
+    5 => OwnershipRecord, "enabling ACLs";
+    6 => PublicPrefixesRecord, "public access";
+    7 => WebsiteRecord, "a website configuration";
+    8 => LifecycleRecord, "a lifecycle configuration";
+    9 => EncryptionRecord, "default encryption";
+    10 => ImportRecord, "an import";
+    11 => NotificationRecord, "a notification configuration";
+    12 => ReplicationRecord, "a replication configuration";
+    13 => RateLimitRecord, "a rate limit";
+    14 => MetadataQuotaRecord, "a quota for metadata";
+    15 => TrashRecord, "the terms of the trash";
+    16 => LoggingRecord, "server access logging";
+    25 => TrashPeriodRecord, "a deadline in the trash";
+    30 => MfaDeleteRecord, "MFA delete";
+    31 => AccelerationRecord, "Transfer Acceleration";
+    32 => AppliedFieldsRecord, "a manifest";
 }
 
 register! { OfVersion;
-    1 => AclRecord, "an object ACL", V2;
-    3 => ObjectEncryptionRecord, "server-side encryption", V2;
-    4 => UploadHeadersRecord, "a multipart upload under a policy", V2;
-    5 => ReplicaRecord, "replication", V3;
+    1 => AclRecord, "an object ACL";
+    3 => ObjectEncryptionRecord, "server-side encryption";
+    4 => UploadHeadersRecord, "a multipart upload under a policy";
+    5 => ReplicaRecord, "replication";
 }
 
 register! { OfStore;
-    1 => PublicBlockRecord, "blocking public access for a tenant or the service", V2;
-    2 => DomainRecord, "a custom domain", V2;
-    3 => PausedJobRecord, "pausing a job", V3;
-    4 => RemoteRecord, "a remote", V3;
-    5 => StorageClassRecord, "erasure coding", V3;
-    6 => TenantLimitsRecord, "limiting a tenant's rate or size", V3;
-    7 => JobRateRecord, "setting a job's rate", V5;
-    10 => PersonRecord, "the list of people", V4;
-    11 => PeopleRecordedRecord, "the list of people", V4;
-    12 => RetiredTokenRecord, "retiring an admin token", V4;
-    13 => ReleasedNamesRecord, "binding policies to users", V5;
-    14 => DeclaredKeyRecord, "a manifest", V5;
-    15 => DeclaredBucketRecord, "a manifest", V5;
-    20 => KeyRecord, "server-side encryption", V2;
-    21 => StoreEncryptionRecord, "server-side encryption", V2;
-    22 => MasterKeyRecord, "managing the master key", V2;
-    30 => KeyEndRecord, "recording a deleted key", V5;
-    31 => RootKeysRecord, "recording the root keys", V5;
-    32 => DisabledUserRecord, "recording a disabled user", V5;
-    33 => ScriptedKeyRecord, "recording the key of a script", V5;
-    40 => SignOnDeadlineRecord, "the expiry of people's keys", V5;
-    41 => RetiredNameRecord, "retiring a tenant's name", V5;
+    1 => PublicBlockRecord, "blocking public access for a tenant or the service";
+    2 => DomainRecord, "a custom domain";
+    3 => PausedJobRecord, "pausing a job";
+    4 => RemoteRecord, "a remote";
+    5 => StorageClassRecord, "erasure coding";
+    6 => TenantLimitsRecord, "limiting a tenant's rate or size";
+    7 => JobRateRecord, "setting a job's rate";
+    10 => PersonRecord, "the list of people";
+    11 => PeopleRecordedRecord, "the list of people";
+    12 => RetiredTokenRecord, "retiring an admin token";
+    13 => ReleasedNamesRecord, "binding policies to users";
+    14 => DeclaredKeyRecord, "a manifest";
+    15 => DeclaredBucketRecord, "a manifest";
+    20 => KeyRecord, "server-side encryption";
+    21 => StoreEncryptionRecord, "server-side encryption";
+    22 => MasterKeyRecord, "managing the master key";
+    30 => KeyEndRecord, "recording a deleted key";
+    31 => RootKeysRecord, "recording the root keys";
+    32 => DisabledUserRecord, "recording a disabled user";
+    33 => ScriptedKeyRecord, "recording the key of a script";
+    40 => SignOnDeadlineRecord, "the expiry of people's keys";
+    41 => RetiredNameRecord, "retiring a tenant's name";
 }
 
 /// The scope of bucket configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OfBucket;
-/// The scope of extended attributes. They need [`StoreFormat::V2`] or later.
+/// The scope of extended attributes.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OfVersion;
 /// The scope of store settings: records that belong to the store or a tenant, stored by kind and name.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OfStore;
-
-impl OfBucket {
-    /// Format 1 has the kinds with numbers up to this one.
-    pub const FORMAT_1_KINDS: u8 = 2;
-}
-
-impl OfVersion {
-    /// Format 1 has no extended attributes.
-    pub const FORMAT_1_KINDS: u8 = 0;
-}
-
-impl OfStore {
-    /// Format 1 has no store settings.
-    pub const FORMAT_1_KINDS: u8 = 0;
-}
 
 /// All configuration of one bucket.
 pub type BucketConfig = KindMap<OfBucket>;
@@ -136,7 +121,7 @@ pub struct Kind {
     pub number: u8,
     /// The name of the feature in error messages.
     pub name: &'static str,
-    /// The oldest store format that may contain this kind.
+    /// The format that a store must have before this kind is written (U1).
     pub since: StoreFormat,
 }
 

@@ -34,7 +34,7 @@ pub use access::{
     AclGrant, AclRecord, Grantee, OwnershipRecord, Permission, PolicyBinding, PolicyRecord, PublicPrefixesRecord,
     UploadHeadersRecord,
 };
-pub use access_key::{AccessKeyRecord, KeyDetails, KeyOrigin, KeyOwner, KeyScopeRecord, RoleRecord};
+pub use access_key::{AccessKeyRecord, KeyDetails, KeyIssuer, KeyOrigin, KeyOwner, KeyScopeRecord, RoleRecord};
 pub use blob::{
     BlobRecord, ChunkRecord, LeaseRecord, PendingDeletion, RebuildCursor, Replica, SessionRecord, ZoneRecord, ZoneSet,
 };

@@ -4,10 +4,9 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    AttributeChange, EncryptionMode, Event, ExtendedAttributes, LifecycleFilter, ObjectEncryptionRecord, ObjectLock,
-    Subscription, Tags, VersionRecord,
+    EncryptionMode, Event, ExtendedAttributes, LifecycleFilter, ObjectEncryptionRecord, ObjectLock, Subscription, Tags,
+    VersionRecord,
 };
-use crate::StoreFormat;
 use crate::codec::{Field, Problem, fields, read_added, record, take_byte, write_added};
 
 /// A bucket's replication configuration.
@@ -70,18 +69,6 @@ pub enum ReplicaRecord {
         /// A hash of the ETag that the destination gave the replica (N8). Store format 5.
         receipt: Option<u64>,
     },
-}
-
-impl ReplicaRecord {
-    /// The change that stores it. A store before format 5 refuses one with a receipt (U1).
-    #[must_use]
-    pub fn change(&self) -> AttributeChange {
-        let mut change = AttributeChange::put(self);
-        if matches!(self, Self::Sent { receipt: Some(_), .. }) {
-            change.kind.since = StoreFormat::V5;
-        }
-        change
-    }
 }
 
 /// The value of `x-amz-replication-status`.
@@ -315,7 +302,6 @@ mod tests {
         assert_encoding(&ReplicaRecord::Received, b"\x01\x01");
         assert_encoding(&sent(None), b"\x01\x02\x03\x01\x01v\x04\x00");
         assert_encoding(&sent(Some(9)), b"\x01\x02\x03\x01\x01v\x04\x00\x01\x09");
-        assert_eq!([None, Some(9)].map(|receipt| sent(receipt).change().kind.since), [StoreFormat::V3, StoreFormat::V5]);
 
         let rules = |restarted, received_through| {
             let role = "a".into();

@@ -6,11 +6,9 @@
 use super::SeaweedZone;
 use super::assignments::Assigned;
 use super::core::Core;
-use super::record::{ClusterRecord, FORMAT_ENTRIES};
+use super::record::ClusterRecord;
 use super::wire::{VolumeMarkReadonlyRequest, VolumeMarkWritableRequest};
 use crate::ZoneError;
-
-const NEEDS_FORMAT_3: &str = "a drain needs store format 3. Run `cairn admin upgrade finalize-format --apply` first";
 
 /// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,21 +107,15 @@ impl SeaweedZone {
                 "the other volume servers have room for {room} bytes, and {address} holds {needed}. Add a server first"
             ));
         }
-        if !self.core.record_cache.takes_entries().await {
-            return refuse(NEEDS_FORMAT_3.to_owned());
-        }
         Ok(plan)
     }
 
     /// Starts a drain that [`SeaweedZone::plan_drain`] has checked. Repeating the call changes nothing.
     ///
     /// # Errors
-    /// [`ZoneError::Refused`] in a store of format 1 or 2; [`ZoneError::Offline`] if the record is unavailable.
+    /// [`ZoneError::Offline`] if the record is unavailable.
     pub async fn start_drain(&self, address: &str, plan: &DrainPlan) -> Result<(), ZoneError> {
         let start = |record: &mut ClusterRecord| {
-            if record.format != FORMAT_ENTRIES {
-                return false;
-            }
             // The plan may include a volume that moved to this server after the probes last recorded its servers.
             for volume in &plan.volumes {
                 if let Some(known) = record.volumes.edit(*volume)
@@ -133,9 +125,8 @@ impl SeaweedZone {
                 }
             }
             record.draining.insert(address.to_owned());
-            true
         };
-        if self.core.record_cache.update(start).await? { Ok(()) } else { Err(ZoneError::Refused(NEEDS_FORMAT_3.to_owned())) }
+        self.core.record_cache.update(start).await
     }
 
     /// Lets the server take writes again. Volumes that were already drained stay unused. Returns `false` if there was no drain.

@@ -115,8 +115,7 @@ pub fn findings(status: &EncryptionStatus) -> Vec<Finding> {
                 CHECK,
                 format!("Master key {} can be read from the disks without Vault.", key.id),
                 "The move to Vault is not finished.",
-                "Wrap or destroy the key (docs/how-to/vault.md). Shares are removed only while all three zones are online, and \
-                 after `cairn admin upgrade finalize-format --apply`.",
+                "Wrap or destroy the key (docs/how-to/vault.md). Shares are removed only while all three zones are online.",
             ));
         }
         if !key.available {

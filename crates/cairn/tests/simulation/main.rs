@@ -21,6 +21,7 @@ mod second_faults;
 mod settings;
 mod slow_disks;
 mod termination;
+mod upgrade;
 mod verification;
 mod workload;
 mod world;

@@ -70,10 +70,6 @@ impl<'a> Census<'a> {
 impl Import<'_> {
     pub(super) fn plan_entities(&self, export: &ForeignExport) -> EntityPlans {
         let mut plans = EntityPlans::new();
-        // Only a store before format 4 has no source, and such a store has no users, groups or managed policies.
-        if self.source.is_none() {
-            return plans;
-        }
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
         for entity in &export.entities {
             by_name.entry(entity_name(entity.kind, &entity.name)).or_default().push(entity);
@@ -109,7 +105,9 @@ impl Import<'_> {
 
     /// Adds the removal of each entity of this source that has no plan yet, and is therefore not in the export.
     fn plan_missing_entities(&self, plans: &mut EntityPlans) {
-        for (name, Entity { record, .. }) in self.entities.iter().filter(|(_, entity)| entity.record.source == self.source) {
+        for (name, Entity { record, .. }) in
+            self.entities.iter().filter(|(_, entity)| entity.record.source.as_ref() == Some(&self.source))
+        {
             let outcome = self.outcome_of_change(IdentityOutcome::Removed);
             let notes = vec!["The source does not have it.".to_owned()];
             let report = ImportedEntity { kind: record.kind.to_string(), name: record.name.clone(), outcome, notes };
@@ -125,7 +123,7 @@ impl Import<'_> {
         problem: Option<String>,
         names: &BTreeMap<EntityId, &EntityName>,
     ) -> (IdentityOutcome, Option<String>) {
-        if stored.source != self.source {
+        if stored.source.as_ref() != Some(&self.source) {
             return (IdentityOutcome::Conflict, Some("One with this name exists, and is not from this source.".to_owned()));
         }
         if problem.is_some() {

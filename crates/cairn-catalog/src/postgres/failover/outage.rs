@@ -113,7 +113,7 @@ async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
         was_readable = is_readable;
 
         let Some(failover) = early_failover else { continue };
-        if !monitor.has_format(failover.format_min()) {
+        if !monitor.knows_membership() {
             continue;
         }
         let now = Instant::now();

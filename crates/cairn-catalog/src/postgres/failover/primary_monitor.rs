@@ -24,10 +24,10 @@ use tokio::time::Instant;
 
 use super::acked_commits::{AckedCommits, LaneCommit};
 use super::approvals;
-use super::decisions::{self, LeaseDecision, ProvenHeartbeat, Receipt};
+use super::decisions::{self, LeaseDecision, ProvenHeartbeat};
 use super::election::{Comparisons, Divergence};
 use super::gate::Record;
-use super::holds::{CommitKind, HELD, Receipts};
+use super::holds::HELD;
 use super::protection::{GateView, Protection};
 use super::standbys::{Mark, Membership, Servers, Standbys};
 use crate::postgres::Witness;
@@ -57,8 +57,8 @@ const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_
 const OUTAGE_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
 
 /// The snapshot precedes the commit, whose acknowledgement therefore covers everything that the snapshot shows (P10).
-const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running, \
-    store_receipts($1, catalog_ms, $9, $10, $11) FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
+const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running \
+    FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
 
 /// The columns of [`HEARTBEAT`].
 const TIMELINE_COLUMN: usize = 0;
@@ -99,8 +99,8 @@ struct Beat {
     epoch: u64,
     /// Catalog time.
     time: CatalogTime,
-    /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or gateways of store format 1 are not
-    /// locked out.
+    /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or the gateways of old formats are not
+    /// locked out yet (U2).
     membership: Option<Membership>,
     /// The record of approvals excludes a server, whose history may differ from the primary's (P14).
     has_excluded: bool,
@@ -158,7 +158,6 @@ pub(in crate::postgres) struct PrimaryMonitor {
     witness: Option<Arc<dyn Witness>>,
     time: Mutex<Timekeeper>,
     pub(super) acked: Mutex<AckedCommits>,
-    pub(super) receipts: Mutex<Receipts>,
     pub(super) gate: Mutex<GateView>,
     pub(super) comparisons: Mutex<Comparisons>,
     /// An error that an administrator must resolve before any server can be used.
@@ -178,8 +177,8 @@ pub(in crate::postgres) async fn poll_until(mut condition: impl FnMut() -> bool)
 fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
     let count = |column| usize::try_from(row.get::<_, i64>(column)).ok();
     let format = StoreFormat(row.get::<_, i32>(1).cast_unsigned());
-    let membership = Membership { connected: count(2)?, sufficient: count(3)?, format };
-    if format > StoreFormat::V1 { Some(membership) } else { None }
+    let membership = Membership { connected: count(2)?, sufficient: count(3)? };
+    if format >= StoreFormat::OLDEST { Some(membership) } else { None }
 }
 
 /// Waits until the primary shows every commit that a gateway may have read from a standby (P6).
@@ -218,7 +217,6 @@ impl PrimaryMonitor {
             witness: settings.witness.clone(),
             time: Mutex::default(),
             acked: Mutex::default(),
-            receipts: Mutex::default(),
             gate: Mutex::new(GateView::new(settings)),
             comparisons: Mutex::new(Comparisons::new()),
             refused: Mutex::default(),
@@ -288,21 +286,8 @@ impl PrimaryMonitor {
         let known_timeline = acked.timeline_of(primary.instance.system);
         let (lanes, numbers) = acked.lanes_and_numbers();
         let lock = crate::postgres::locks::new_session(settings);
-        let receipts = if is_required { self.receipts.lock().to_store() } else { None };
-        let column = |field: fn(&Receipt) -> i64| receipts.as_ref().map(|all| all.iter().map(field).collect::<Vec<_>>());
-        let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 11] = [
-            &connection.lane,
-            &number,
-            &proposed,
-            &known_ms,
-            &known_timeline,
-            &lanes,
-            &numbers,
-            &lock,
-            &column(|receipt| receipt.lane),
-            &column(|receipt| receipt.number),
-            &column(|receipt| receipt.time_ms),
-        ];
+        let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 8] =
+            [&connection.lane, &number, &proposed, &known_ms, &known_timeline, &lanes, &numbers, &lock];
         // Pipelined right after the heartbeat, so that a standby that the commit did not wait for has no time to receive it.
         let proof = async {
             match &awaited {
@@ -332,7 +317,7 @@ impl PrimaryMonitor {
         self.note_gate(record, has_ungated_sessions);
         let is_unreplicated = proof.as_ref().is_some_and(|proof| !proof.get::<_, bool>(0));
         if is_unreplicated {
-            // The cause may be another gateway's hold, or a diverged standby.
+            // The cause may be an older gateway's hold, or a diverged standby.
             self.comparisons.lock().request();
             return Err(Failure::Unreachable(
                 "the catalog database acknowledged a heartbeat that no standby has (P3)".to_owned(),
@@ -366,9 +351,6 @@ impl PrimaryMonitor {
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
         self.acked.lock().beat(&acked, LaneCommit { lane: connection.lane, number }, primary.instance, time_ms, sent);
-        if let Some(receipts) = &receipts {
-            self.receipts.lock().note_stored(receipts);
-        }
         Ok(())
     }
 
@@ -387,7 +369,6 @@ impl PrimaryMonitor {
 
     /// Records what a heartbeat has found of the gate.
     fn note_gate(&self, record: Option<Record<String>>, has_ungated_sessions: Option<bool>) {
-        self.receipts.lock().set_gated(record.is_some() && has_ungated_sessions == Some(false));
         let mut gate = self.gate.lock();
         gate.record = record;
         gate.has_ungated_sessions = has_ungated_sessions;
@@ -446,12 +427,8 @@ impl PrimaryMonitor {
     }
 
     /// Records a commit that a verified primary acknowledged.
-    pub(in crate::postgres) fn acknowledged(&self, lane: i64, number: i64, kind: CommitKind) {
+    pub(in crate::postgres) fn acknowledged(&self, lane: i64, number: i64) {
         self.acked.lock().acknowledged(lane, number, Instant::now());
-        if kind == CommitKind::Change {
-            let time_ms = self.last.borrow().as_ref().map_or(0, |beat| beat.time.0.cast_signed());
-            self.receipts.lock().add(Receipt { lane, number, time_ms, format: StoreFormat::CURRENT.0.cast_signed() });
-        }
     }
 
     /// The last primary and all its standbys, if the last heartbeat is at least `overdue` old.
@@ -491,19 +468,21 @@ impl PrimaryMonitor {
             return Some("synchronous_standby_names was empty; correct it and restart the gateway".to_owned());
         }
         if beat.has_excluded {
-            return Some("a server awaits a new copy of the primary after `cairn admin catalog promote`".to_owned());
+            return Some(
+                "the promotion gate excludes a server, which awaits a new copy of the primary or must follow it".to_owned(),
+            );
         }
         let Some(membership) = beat.membership else {
-            return Some("the store has format 1; run `cairn admin upgrade finalize-format --apply`".to_owned());
+            return Some("the store is still being opened".to_owned());
         };
         // A standby that was first seen after the last heartbeat counts from the next one on.
         let heartbeat = if beat.has_lease() { Instant::now() } else { beat.sent };
         self.servers.lock().standbys(&beat.primary, membership, heartbeat).err().map(|obstacle| obstacle.to_string())
     }
 
-    /// Whether the last heartbeat found the gateways of all earlier formats locked out (U2).
-    pub(super) fn has_format(&self, format: StoreFormat) -> bool {
-        self.last.borrow().as_ref().and_then(|beat| beat.membership).is_some_and(|membership| membership.format >= format)
+    /// Whether the last heartbeat found that the lease of every gateway follows P6 and P7.
+    pub(super) fn knows_membership(&self) -> bool {
+        self.last.borrow().as_ref().is_some_and(|beat| beat.membership.is_some())
     }
 
     /// Whether a primary is on a later timeline than the last heartbeat.

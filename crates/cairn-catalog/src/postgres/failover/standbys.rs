@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use cairn_types::StoreFormat;
 use tokio::time::Instant;
 
 use super::acked_commits::LaneCommit;
@@ -40,8 +39,6 @@ pub(super) struct Membership {
     pub connected: usize,
     /// How many of them can each acknowledge a commit alone (`ANY 1`).
     pub sufficient: usize,
-    /// Gateways of earlier formats are locked out (U2).
-    pub format: StoreFormat,
 }
 
 /// How long after a heartbeat its membership and its mark serve reads (P10). P6 applies before that time ends.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_types::StoreFormat;
 use futures::future::BoxFuture;
 
 use super::promote::{Situation, UNSUPPORTED};
@@ -140,8 +139,8 @@ pub trait Witness: Send + Sync {
 
     /// Promotes this server without proof that it has every commit. The caller has checked that the other servers do not run.
     ///
-    /// If `situation` has a record of approvals (P14), the call requests an override from the promotion gate. It waits until one
-    /// of the gate's drivers has executed or refused the request, and returns a refusal unchanged as its error.
+    /// The call requests an override from the promotion gate (P14). It waits until one of the gate's drivers has executed or
+    /// refused the request, and returns a refusal unchanged as its error.
     fn promote<'a>(&'a self, _situation: &'a Situation, _server: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(std::future::ready(Err(UNSUPPORTED.to_owned())))
     }
@@ -161,9 +160,4 @@ pub trait EarlyFailover: Send + Sync {
 
     /// Withdraws this gateway's vote, if it has one.
     fn withdraw(&self) -> BoxFuture<'_, ()>;
-
-    /// The first store format whose gateways all read the votes. Older gateways must be locked out before any votes (U2).
-    fn format_min(&self) -> StoreFormat {
-        StoreFormat::V2
-    }
 }

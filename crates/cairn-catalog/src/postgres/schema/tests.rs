@@ -71,7 +71,8 @@ fn byte_access(text: &str) -> Vec<&str> {
 /// U2: without a schema version of its own, a format would not stop the previous release at start-up.
 #[test]
 fn each_store_format_has_its_own_schema_version() {
-    let versions: Vec<i32> = (1..=StoreFormat::CURRENT.0).map(|format| first_version_of(StoreFormat(format))).collect();
+    let versions: Vec<i32> =
+        (StoreFormat::OLDEST.0..=StoreFormat::CURRENT.0).map(|format| first_version_of(StoreFormat(format))).collect();
     assert!(versions.is_sorted_by(|older, newer| older < newer), "{versions:?}");
     assert!(versions.iter().all(|version| usize::try_from(*version).unwrap() <= MIGRATIONS.len()), "{versions:?}");
 }

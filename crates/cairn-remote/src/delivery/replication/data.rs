@@ -8,7 +8,7 @@ use cairn_admin_api::{Difference, DifferenceKind};
 use cairn_catalog::QueueUpdate;
 use cairn_store::api::{Author, ChangeVersion, ExpectedVersion, ObjectStore as _, VersionChange};
 use cairn_types::ObjectKey;
-use cairn_types::records::ReplicaRecord;
+use cairn_types::records::{AttributeChange, ReplicaRecord};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
@@ -246,7 +246,7 @@ impl<'a> Reader<'a> {
         let expected = cause.is_none().then_some(ExpectedVersion { sequence, tags, attributes });
         let bucket = self.replication.bucket.id;
         let key = replica.key.clone();
-        let change = VersionChange::Attribute(record.change());
+        let change = VersionChange::Attribute(AttributeChange::put(&record));
         let request = ChangeVersion { bucket, key, version_id: Some(row.id), change, expected };
         match self.replication.store.change_object(Author::REPLICATION, request).await {
             Err(error) if is_gone(&error) => Ok(false),

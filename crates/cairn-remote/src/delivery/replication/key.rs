@@ -5,7 +5,6 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use cairn_catalog::{Change, QueueUpdate};
 use cairn_store::api::{Author, ChangeVersion, ObjectHead, ObjectStore as _, StoreError, VersionChange};
@@ -417,19 +416,10 @@ impl<'a> Attempt<'a> {
             worker.update(self.replication.bucket.id, Vec::new(), update).await;
         }
         let digest = candidate(key, head).digest();
-        let refuses_receipts = &self.replication.refuses_receipts;
-        let change = |receipt| {
-            let version_id = version.replica.clone();
-            let failure = version.failure.clone();
-            ReplicaRecord::Sent { epoch, version_id, digest, failure, receipt }.change()
-        };
-        if version.replica.is_some() && version.receipt.is_some() && !refuses_receipts.load(Ordering::Relaxed) {
-            match self.store(head.version_id, change(version.receipt)).await {
-                Err(RemoteError::Store(StoreError::UpgradeRequired(_))) => refuses_receipts.store(true, Ordering::Relaxed),
-                stored => return stored,
-            }
-        }
-        self.store(head.version_id, change(None)).await
+        let version_id = version.replica.clone();
+        let receipt = version.receipt.filter(|_| version_id.is_some());
+        let sent = ReplicaRecord::Sent { epoch, version_id, digest, failure: version.failure.clone(), receipt };
+        self.store(head.version_id, AttributeChange::put(&sent)).await
     }
 
     async fn store(&self, id: VersionId, change: AttributeChange) -> RemoteResult<()> {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use cairn_store::api::*;
 use cairn_store::encryption::KeyService;
 use cairn_types::records::{ImportPhase, ImportRecord, ImportedKeyRecord};
+use cairn_types::sentences::is_emptied;
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -23,7 +24,6 @@ use parking_lot::{Mutex, RwLock};
 use tokio::time::{Instant, timeout_at};
 
 use crate::imports::copy::IMPORTER;
-use crate::imports::guard::is_emptied;
 use crate::imports::key::Known;
 use crate::imports::{Import, Imports};
 use crate::{RemoteError, RemoteResult};

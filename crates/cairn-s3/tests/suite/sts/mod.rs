@@ -10,13 +10,13 @@ use cairn_disk::{Clock as _, Environment};
 use cairn_store::administration::{
     AccessKeyChange, AdministrationError, ConfiguredRootKey, Credentials, KeySource, RootKeySource,
 };
-use cairn_store::api::{Author, StoreError};
+use cairn_store::api::Author;
 use cairn_store::entities::Refusal;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::records::{KeyDetails, KeyScopeRecord};
-use cairn_types::{AccountId, StoreFormat, WallTime};
+use cairn_types::{AccountId, WallTime};
 use serde_json::json;
 
 use self::world::{Signer, World, form};
@@ -178,21 +178,6 @@ async fn invalid_and_unsupported_parameters_are_rejected() {
     assert_eq!(world.unsigned(&form(&[])).await.code(), "MissingAction");
 }
 
-/// U1: an older gateway could neither read such a key nor accept such a session.
-#[tokio::test]
-async fn scopes_and_sessions_wait_for_the_upgrade() {
-    let world = World::before_finalizing(&[]).await;
-    let no_delete = scoped(KeyScopeRecord { no_delete: true, ..KeyScopeRecord::default() });
-    for details in [no_delete, expiring(&world, 10), KeyDetails { own_buckets: true, ..KeyDetails::default() }] {
-        let refused = world.store.create_access_key(Author::TEST, world.new_key(details)).await.unwrap_err();
-        assert!(matches!(refused, AdministrationError::Store(StoreError::UpgradeRequired(_))), "{refused}");
-    }
-    let refused = world.assume(&world.root, &[]).await;
-    assert!(refused.status == 501 && refused.text().contains("upgrade finalize"), "{}", refused.text());
-    assert_eq!(world.read(&world.key(KeyDetails::default()).await).await, "");
-    assert!(world.store.access_key_info(&world.root.id).await.unwrap().unwrap().details.is_empty());
-}
-
 /// R3: recording a use must not empty the caches of all gateways.
 #[tokio::test]
 async fn the_last_use_is_recorded_rarely_and_keeps_the_settings_epoch() {
@@ -240,22 +225,13 @@ async fn a_key_that_cannot_delete_never_replaces_a_version() {
     assert_eq!(overwrites(&key).await, [403; 2]);
 }
 
-/// U1: a gateway of format 2 would deny every request of the bucket or the key.
 #[tokio::test]
-async fn stored_policies_with_new_names_wait_for_the_upgrade() {
-    let world = World::before_finalizing(&[]).await;
-    let conditional = json!({"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject",
-        "Resource": "arn:aws:s3:::bucket/*", "Condition": {"Bool": {"S3:objectcreationoperation": true}}}});
-    let with_kms = json!({"Statement": {"Effect": "Allow", "Action": ["s3:*", "kms:*"], "Resource": "*"}});
-    let key = |policy: String| world.new_key(scoped(KeyScopeRecord { policy: Some(policy), ..KeyScopeRecord::default() }));
-    for (format, status) in [(StoreFormat::V2, 501), (StoreFormat::V3, 204)] {
-        world.store.raise_format(format).await.unwrap();
-        assert_eq!(world.s3(&world.root, put("/bucket").query("policy", "").body(conditional.to_string())).await.status, status);
-        assert_eq!(world.store.create_access_key(Author::TEST, key(with_kms.to_string())).await.is_ok(), status == 204);
-        let padded = world.store.create_access_key(Author::TEST, key(format!("{READ_A:30000}"))).await.unwrap();
-        let stored = world.store.access_key_info(&padded.access_key_id).await.unwrap().unwrap();
-        assert_eq!(stored.details.scope.policy.as_deref(), Some(READ_A));
-    }
+async fn a_key_policy_is_stored_without_its_padding() {
+    let world = World::new(&[]).await;
+    let key = world.new_key(scoped(KeyScopeRecord { policy: Some(format!("{READ_A:30000}")), ..KeyScopeRecord::default() }));
+    let padded = world.store.create_access_key(Author::TEST, key).await.unwrap();
+    let stored = world.store.access_key_info(&padded.access_key_id).await.unwrap().unwrap();
+    assert_eq!(stored.details.scope.policy.as_deref(), Some(READ_A));
 }
 
 /// The statements are shaped like those of Apache Polaris and Unity Catalog.

@@ -3,8 +3,8 @@
 use cairn_store::api::{Author, ObjectStore as _};
 use cairn_store::entities::Edit;
 use cairn_testkit::s3_client::S3Request;
-use cairn_types::records::{EntityKind, EntityRecord, KeyDetails, PolicyRecord};
-use cairn_types::{StoreFormat, TenantId, WallTime};
+use cairn_types::records::{EntityKind, EntityRecord, KeyDetails, KindChange, PolicyRecord};
+use cairn_types::{TenantId, WallTime};
 use serde_json::{Value, json};
 
 use super::world::{MockIssuer, ROLE, Signer, World};
@@ -39,11 +39,10 @@ async fn a_deny_names_a_role_by_the_arn_that_opens_it() {
     }
 }
 
-/// A7, U1: until then, the store holds only what a gateway of format 4 reads in the same way.
+/// A7: a policy from before store format 5 has no binding, and names the users that had its names when the format rose.
 #[tokio::test]
-async fn finalizing_binds_the_stored_policies() {
-    let world = World::before_finalizing(&[]).await;
-    world.store.raise_format(StoreFormat::V4).await.unwrap();
+async fn a_policy_without_a_binding_names_the_first_holders() {
+    let world = World::new(&[]).await;
     let entities = world.store.entities_of(TenantId::DEFAULT);
     let now = WallTime(1);
     let account = world.new_key(KeyDetails::default()).account;
@@ -54,27 +53,22 @@ async fn finalizing_binds_the_stored_policies() {
     let rename = async |old: &str, new: &str| {
         entities.edit(Author::TEST, EntityKind::User, old, &[Edit::Rename(new.to_owned())], now).await.unwrap();
     };
-    let new_action = json!({"Statement": {"Effect": "Allow", "Action": "s3:GetDataAccess", "Resource": "*"}});
-    let put_new_action = [Edit::PutInline("own".to_owned(), new_action.to_string())];
 
     let statements = [naming("Allow", "arn:aws:iam::root:user/ann"), naming("Allow", "arn:aws:iam::default:user/cy")];
-    assert_eq!(world.s3(&world.root, policy(&statements)).await.status, 204);
-    let bucket = world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
-    assert_eq!(bucket.config.get::<PolicyRecord>().unwrap().unwrap().binding, None);
-    let early = create("ann").await;
+    let early = create("early").await;
     let cy = create("cy").await;
-    rename("ann", "early").await;
     let ann = create("ann").await;
-    assert!(entities.edit(Author::TEST, EntityKind::User, "ann", &put_new_action, now).await.is_err());
+    let text = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
+    let id = world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id;
+    world.store.change_bucket_config(Author::TEST, id, KindChange::put(&PolicyRecord { text, binding: None })).await.unwrap();
+    let bucket = world.store.bucket_by_id(id).await.unwrap().unwrap();
 
-    world.store.raise_format(StoreFormat::V5).await.unwrap();
-    entities.edit(Author::TEST, EntityKind::User, "ann", &put_new_action, now).await.unwrap();
     rename("ann", "anna").await;
     let late = create("ann").await;
     let reads = async || [world.read(&early).await, world.read(&ann).await, world.read(&late).await, world.read(&cy).await];
     assert_eq!(reads().await, ["AccessDenied", "", "AccessDenied", "AccessDenied"]);
     let warnings = entities.principal_warnings(&bucket.config).await.unwrap();
-    assert!(warnings[0].contains("renamed to anna") && warnings[1].contains("set the policy again"), "{warnings:?}");
+    assert!(warnings[0].contains("renamed to anna") && warnings[1].contains("Set the policy again"), "{warnings:?}");
     assert_eq!(world.s3(&world.root, policy(&statements)).await.status, 204);
     assert_eq!(reads().await, ["AccessDenied", "", "AccessDenied", ""]);
 }

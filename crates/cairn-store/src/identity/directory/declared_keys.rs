@@ -4,7 +4,7 @@
 //! 0.8.0, of which the catalog has no record.
 
 use cairn_types::TenantId;
-use cairn_types::records::{DeclaredKeyRecord, OfStore, Registered, ScriptedKeyRecord};
+use cairn_types::records::{DeclaredKeyRecord, ScriptedKeyRecord};
 use sha2::{Digest, Sha256};
 
 use super::{Actor, Directory, KeyRequest, Reach};
@@ -79,15 +79,8 @@ impl Directory {
     /// Records that such a request has its key. A failure is only logged, because the caller may hold the only copy of the key's
     /// secret. The next request repeats the attempt.
     pub async fn record_key_of_script(&self, author: &Author, tenant: TenantId, description: &str, actor: &Actor) {
-        let record = async {
-            if self.store.known_format().await? >= <ScriptedKeyRecord as Registered<OfStore>>::KIND.since {
-                let derive =
-                    |old: Option<_>| AdministrationResult::Ok(old.or(Some(ScriptedKeyRecord { since: self.wall_time() })));
-                self.store.update_setting(author, &scripted_name(tenant, description, actor), derive).await?;
-            }
-            AdministrationResult::Ok(())
-        };
-        if let Err(error) = record.await {
+        let derive = |old: Option<_>| AdministrationResult::Ok(old.or(Some(ScriptedKeyRecord { since: self.wall_time() })));
+        if let Err(error) = self.store.update_setting(author, &scripted_name(tenant, description, actor), derive).await {
             tracing::warn!(%error, "cannot record the key of a setup script");
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_catalog::{DeleteAccessKey, Pages, UpdateAccessKey};
-use cairn_types::records::{EntityKind, Grant, GrantScope, KeyDetails, KeyEndRecord, OfStore, Registered};
+use cairn_types::records::{EntityKind, Grant, GrantScope, KeyEndRecord};
 use cairn_types::{AccountId, BucketId, TenantId};
 
 use super::new_keys::resolve_grants;
@@ -254,15 +254,12 @@ impl Directory {
             return Err(Refusal::Invalid.because(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
         }
         let now = self.now().await?;
-        // Until an upgrade is finalized, a key expires by catalog time alone (U1).
-        let has_wall = self.store.format_status().await?.format >= KeyDetails::KIND.since;
         self.update_key(author, &found, |current| {
             let remaining = current.expires.map_or(lifetime, |before| before.since(now.catalog));
             let ends = now.deadline(remaining.min(lifetime));
             let catalog = current.expires.map_or(ends.catalog, |before| before.min(ends.catalog));
             let wall = current.details.expires_wall.map_or(ends.wall, |before| before.min(ends.wall));
-            let expires_wall = if has_wall { Some(Some(wall)) } else { None };
-            Ok(AccessKeyChange { expires: Some(Some(catalog)), expires_wall, ..AccessKeyChange::default() })
+            Ok(AccessKeyChange { expires: Some(Some(catalog)), expires_wall: Some(Some(wall)), ..AccessKeyChange::default() })
         })
         .await
     }
@@ -316,9 +313,6 @@ impl Directory {
     /// Who has deleted, rotated or disabled the key with this ID, as far as the store knows. The catalog enforces the
     /// consequences (K6).
     pub async fn key_end(&self, id: &str) -> AdministrationResult<Option<KeyEnd>> {
-        if self.store.known_format().await? < <KeyEndRecord as Registered<OfStore>>::KIND.since {
-            return Ok(None);
-        }
         Ok(match self.store.current_setting::<KeyEndRecord>(id).await? {
             Some(KeyEndRecord { is_by_sync: true }) => Some(KeyEnd::BySync),
             Some(_) => Some(KeyEnd::ByAdministrator),

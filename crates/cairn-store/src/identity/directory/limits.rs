@@ -7,8 +7,8 @@ use cairn_mutation::{Rule, holds};
 use cairn_types::TenantId;
 use cairn_types::records::{PublicAccessBlock, PublicBlockRecord, RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
 
+use super::Directory;
 use super::tenants::check_not_default;
-use super::{Directory, has_format_4};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant};
 use crate::api::{Author, ObjectStore, RetentionPeriod, StoreError, StoreResult, StoreSettings as _};
 use crate::entities::Refusal;
@@ -67,7 +67,7 @@ impl Directory {
 
     /// Sets or removes a tenant's size quota.
     pub async fn limit_size(&self, author: &Author, tenant: &Tenant, size: Option<u64>) -> AdministrationResult<()> {
-        let counts_metadata = size.is_some() && has_format_4(&self.store).await?;
+        let counts_metadata = size.is_some();
         self.change_limits(author, tenant.id, |limits| Ok(TenantLimitsRecord { size, counts_metadata, ..limits })).await
     }
 
@@ -82,7 +82,6 @@ impl Directory {
             if days_max > RetentionPeriod::DAYS_MAX {
                 return Err(Refusal::Invalid.because(format!("the limit must be at most {} days", RetentionPeriod::DAYS_MAX)));
             }
-            self.check_format_4("a tenant's retention cannot be limited").await?;
             for entry in self.buckets(tenant.id).await? {
                 let default = self.objects.bucket_by_id(entry.id).await?.and_then(|bucket| bucket.lock?.default_retention);
                 if let Some(days) = default.map(|default| default.period.days()).filter(|days| *days > days_max) {
@@ -99,9 +98,6 @@ impl Directory {
 
     /// Suspends a tenant. `None` resumes it, and undoes a termination whose deletion has not begun.
     pub async fn suspend(&self, author: &Author, tenant: &Tenant, suspension: Option<Suspension>) -> AdministrationResult<()> {
-        if suspension.is_some() {
-            self.check_format_4("a tenant cannot be suspended").await?;
-        }
         let change = |limits: TenantLimitsRecord| {
             if suspension.is_some() {
                 return Ok(TenantLimitsRecord { suspension, ..limits });
@@ -118,7 +114,6 @@ impl Directory {
     /// Suspends a tenant, and sets the date of its deletion.
     pub async fn terminate(&self, author: &Author, tenant: &Tenant, order: TerminationOrder) -> AdministrationResult<()> {
         check_not_default(tenant)?;
-        self.check_format_4("a tenant cannot be terminated").await?;
         // The gateway that later deletes the tenant may have another token file, or run a release that retires no name.
         self.retire_tokens(author, tenant).await?;
         self.retire_name(author, tenant).await?;
@@ -193,14 +188,6 @@ impl Directory {
             tracing::warn!(tenant = %tenant.name, %error, "the tenant's console sessions will end only when it is resumed");
         }
         Ok(())
-    }
-
-    async fn check_format_4(&self, refusal: &str) -> AdministrationResult<()> {
-        if has_format_4(&self.store).await? {
-            return Ok(());
-        }
-        let message = format!("{refusal} until the upgrade is finalized. Run `cairn admin upgrade finalize-format --apply`");
-        Err(Refusal::InUse.because(message))
     }
 
     async fn change_limits(

@@ -8,6 +8,7 @@ mod admission;
 mod declared_buckets;
 mod declared_keys;
 mod expiring_keys;
+mod issuers;
 mod keys;
 mod limits;
 mod new_keys;
@@ -25,7 +26,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_catalog::Pages;
 use cairn_disk::Clock;
-use cairn_types::{BucketName, Now, StoreFormat, TenantId, WallTime};
+use cairn_types::{BucketName, Now, TenantId, WallTime};
 use futures::future::BoxFuture;
 
 pub use self::accounts::{default_account, find_account};
@@ -159,11 +160,6 @@ impl Directory {
     fn wall_time(&self) -> WallTime {
         self.clock.wall_time()
     }
-}
-
-/// Whether the store has users, people and the creators of keys (U1).
-pub async fn has_format_4(store: &Store) -> AdministrationResult<bool> {
-    Ok(store.format_status().await?.format >= StoreFormat::V4)
 }
 
 /// Returns a tenant, if it exists.

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_catalog::Pages;
 use cairn_types::records::{
-    Access, EntityKind, Grant, GrantScope, KeyDetails, KeyOrigin, KeyOwner, KeyScopeRecord, PersonRecord, RoleRecord,
+    Access, EntityKind, Grant, GrantScope, KeyDetails, KeyIssuer, KeyOrigin, KeyOwner, KeyScopeRecord, PersonRecord, RoleRecord,
 };
 use cairn_types::{AccountId, BucketId, Now, TenantId};
 
 use super::accounts::DEFAULT_ACCOUNT;
 use super::people::{self, is_person};
-use super::{Actor, Directory, PAGE, check_line, default_account, find_account, find_bucket, find_tenant, has_format_4};
+use super::{Actor, Directory, PAGE, check_line, default_account, find_account, find_bucket, find_tenant};
 use crate::administration::{
     AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, KeysOf, NewAccessKey, Tenant, key_scope, role_id,
 };
@@ -72,8 +72,10 @@ pub struct KeyRequest {
     pub scope: KeyScopeRecord,
     /// When it expires.
     pub expires: Option<Now>,
-    /// One line of text.
+    /// One line of text. An issuer replaces it with its own.
     pub description: String,
+    /// The program that issues it, if any.
+    pub issuer: Option<KeyIssuer>,
     /// The credentials to import. Without them, new ones are generated.
     pub credentials: Option<Credentials>,
 }
@@ -102,12 +104,24 @@ pub(super) struct ResolvedGrants {
 
 impl Directory {
     /// Creates a key. An invalid request changes nothing, and does not create the default account either.
-    pub async fn create_key(&self, author: &Author, request: KeyRequest, actor: &Actor) -> AdministrationResult<CreatedKey> {
+    pub async fn create_key(&self, author: &Author, mut request: KeyRequest, actor: &Actor) -> AdministrationResult<CreatedKey> {
         let store = &self.store;
         check_kind(&request)?;
+        let origin = self.origin(&mut request, actor).await?;
         check_description_and_scope(&request)?;
-        let KeyRequest { tenant, account, user, grants, manages_users, own_buckets, scope, expires, description, credentials } =
-            request;
+        let KeyRequest {
+            tenant,
+            account,
+            user,
+            grants,
+            manages_users,
+            own_buckets,
+            scope,
+            expires,
+            description,
+            credentials,
+            ..
+        } = request;
         let tenant = find_tenant(store, tenant.as_deref()).await?;
         let ResolvedGrants { grants, buckets, owner } = if own_buckets || user.is_some() {
             ResolvedGrants::default()
@@ -120,7 +134,7 @@ impl Directory {
             return Err(Refusal::Exists
                 .because(format!("the key {id} already exists; to replace it, import another ID. Nothing was changed.")));
         }
-        let mut origin = KeyOrigin { manages_users, ..origin(store, actor).await? };
+        let mut origin = KeyOrigin { manages_users, ..origin };
         let account = if let Some(name) = &user {
             let user = store.entities_of(tenant.id).find(EntityKind::User, name).await?;
             origin.owner = Some(KeyOwner::User(user.id));
@@ -146,7 +160,7 @@ impl Directory {
         &self,
         author: &Author,
         role: RoleRecord,
-        request: KeyRequest,
+        mut request: KeyRequest,
         actor: &Actor,
     ) -> AdministrationResult<CreatedKey> {
         let store = &self.store;
@@ -158,9 +172,10 @@ impl Directory {
                 Refusal::Invalid.because("a role cannot be a root key; give it a grant with the scope `tenant` or `bucket`")
             );
         }
+        let origin = self.origin(&mut request, actor).await?;
         check_description_and_scope(&request)?;
         let KeyRequest { tenant, account, grants, scope, description, .. } = request;
-        let details = KeyDetails { scope, role: Some(role), origin: origin(store, actor).await?, ..KeyDetails::default() };
+        let details = KeyDetails { scope, role: Some(role), origin, ..KeyDetails::default() };
         let tenant = find_tenant(store, tenant.as_deref()).await?;
         let ResolvedGrants { grants, buckets, owner } = resolve_grants(store, &tenant, &grants).await?;
         let account = owning_account(store, &tenant, account, owner).await?;
@@ -288,12 +303,6 @@ fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
     Err(Refusal::Invalid.because(problem))
 }
 
-/// Names the actor as the creator, if the store's format can hold that.
-pub(super) async fn origin(store: &Store, actor: &Actor) -> AdministrationResult<KeyOrigin> {
-    let creator = if has_format_4(store).await? { Some(actor.name.clone()) } else { None };
-    Ok(KeyOrigin { creator, ..KeyOrigin::default() })
-}
-
 /// Returns the person that a new key belongs to: its creator, if the account is their own (K4).
 async fn person_of(
     store: &Store,
@@ -310,7 +319,7 @@ async fn person_of(
         );
     }
     let is_own_account = actor.person.as_deref() == Some(id.as_str());
-    if !is_own_account || origin.creator.is_none() {
+    if !is_own_account {
         return Ok(None);
     }
     // The person needs a recorded sign-on in this tenant. Otherwise a later sign-on would not find the tenant to update their

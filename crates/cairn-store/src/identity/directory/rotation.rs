@@ -4,24 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_catalog::FoundBucket;
-use cairn_types::records::{GrantScope, KeyDetails, KeyOrigin, PolicyRecord};
-use cairn_types::{BucketId, Now};
+use cairn_types::records::{GrantScope, KeyDetails, KeyIssuer, KeyOrigin, PolicyRecord};
+use cairn_types::{BucketId, Now, sentences};
 
 use super::keys::{EXPIRY_SECONDS_MAX, is_root};
-use super::new_keys::{check_key_count, creation_error, origin};
+use super::new_keys::{check_key_count, creation_error};
 use super::people::is_person;
 use super::{Actor, CreatedKey, Directory, KeyName};
 use crate::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
 use crate::api::Author;
 use crate::entities::Refusal;
-
-/// The descriptions of the keys that Cairn issues start with these texts. Such a key cannot be rotated here, because its issuer
-/// would keep using the old key. Each text comes with the advice for the error message.
-const ISSUERS: [(&str, &str); 3] = [
-    ("Manifest (", "A manifest has issued it: see docs/how-to/manifests.md"),
-    ("Kubernetes ", "The operator has issued it: see docs/reference/bucket-resource.md"),
-    ("COSI ", "The COSI driver has issued it: create a new BucketAccess"),
-];
 
 /// The condition keys whose values have the ID of a key without a user.
 const ID_CONDITIONS: [&str; 3] = ["aws:principalarn", "aws:userid", "aws:username"];
@@ -69,15 +61,23 @@ impl Directory {
         if grants.is_empty() && !old.grants.is_empty() {
             return Err(refused("all buckets of the key were deleted"));
         }
-        let creator = origin(&self.store, actor).await?.creator;
+        let creator = Some(actor.name.clone());
+        // In format 5, a description that a tenant has typed would name an issuer once a store administrator is the creator (U3).
+        let is_plain = sentences::described_issuer(&old.description, creator.as_deref()) == KeyIssuer::Administrator;
+        let description = if is_plain { old.description } else { String::new() };
         let details = KeyDetails {
             expires_wall: rotation.expires.map(|ends| ends.wall).or(old.details.expires_wall),
             last_used: None,
-            origin: KeyOrigin { creator, is_disabled_by_owner: false, ..old.details.origin },
+            origin: KeyOrigin {
+                creator,
+                is_disabled_by_owner: false,
+                issuer: Some(KeyIssuer::Administrator),
+                ..old.details.origin
+            },
             ..old.details
         };
         let expires = rotation.expires.map(|ends| ends.catalog).or(old.expires);
-        let new = NewAccessKey { account: old.account, grants, expires, description: old.description, details };
+        let new = NewAccessKey { account: old.account, grants, expires, description, details };
         let credentials = Credentials::generate(&*self.store.core.random);
         let key = self.grant(author, new, &credentials).await.map_err(|error| creation_error(error, &credentials))?;
 
@@ -128,8 +128,14 @@ fn check(old: &AccessKeyInfo, Rotation { overlap, expires }: Rotation, now: Now)
     if is_person(&old.account_name) {
         return Err(refused("this key belongs to a person, who can create a new one in the console"));
     }
-    let issuer = ISSUERS.iter().find(|(start, _)| old.description.starts_with(start) && old.description.contains('('));
-    if let Some((_, advice)) = issuer {
+    // An issuer would keep using the old key.
+    let advice = match old.issuer {
+        KeyIssuer::Manifest { .. } => Some("A manifest has issued it: see docs/how-to/manifests.md"),
+        KeyIssuer::Operator { .. } => Some("The operator has issued it: see docs/reference/bucket-resource.md"),
+        KeyIssuer::Cosi { .. } => Some("The COSI driver has issued it: create a new BucketAccess"),
+        KeyIssuer::Administrator | KeyIssuer::Import { .. } => None,
+    };
+    if let Some(advice) = advice {
         return Err(refused(format!("this key is rotated by its issuer. {advice}")));
     }
     if overlap.as_secs() > EXPIRY_SECONDS_MAX {

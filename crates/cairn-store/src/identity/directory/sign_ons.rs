@@ -6,7 +6,7 @@
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyOrigin, KeyOwner, PersonRecord};
 use cairn_types::{AUDIT_LOG, AccountId, TenantId, WallTime};
 
-use super::{Directory, find_tenant, has_format_4, people};
+use super::{Directory, find_tenant, people};
 use crate::administration::{AdministrationError, AdministrationResult, Credentials, NewAccessKey, Tenant};
 use crate::api::{Author, SettingCondition};
 use crate::entities::Refusal;
@@ -42,8 +42,7 @@ impl Directory {
     /// Records a sign-on, also one without a role. Returns the ID for the session, and when the person was last removed there.
     pub async fn record_sign_on(&self, author: &Author, sign_on: SignOn<'_>) -> AdministrationResult<(String, Option<WallTime>)> {
         let store = &self.store;
-        let is_recorded = has_format_4(store).await?;
-        let of_store = if is_recorded { self.record_roles(author, &sign_on).await? } else { None };
+        let of_store = self.record_roles(author, &sign_on).await?;
         let Some((tenant, access)) = sign_on.membership else {
             return Ok(match of_store {
                 Some(record) => (record.id, record.removed),

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use cairn_types::records::{RetiredNameRecord, RetiredTokenRecord};
 
-use super::{Directory, has_format_4};
+use super::Directory;
 use crate::administration::{AdministrationResult, Tenant};
 use crate::api::{Author, SettingCondition, StoreError, StoreSettings as _};
 use crate::entities::Refusal;
@@ -35,13 +35,10 @@ impl Directory {
         Ok(tenant)
     }
 
-    /// Records the name of a tenant that is about to be deleted, if the store's format can hold that (U1).
+    /// Records the name of a tenant that is about to be deleted.
     pub(super) async fn retire_name(&self, author: &Author, tenant: &Tenant) -> AdministrationResult<()> {
         let record = RetiredNameRecord { tenant: tenant.id };
-        match self.store.put_setting(author, tenant.name.as_str(), &record, SettingCondition::None).await {
-            Ok(()) | Err(StoreError::UpgradeRequired(_)) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        Ok(self.store.put_setting(author, tenant.name.as_str(), &record, SettingCondition::None).await?)
     }
 
     /// Refuses the name of a deleted tenant.
@@ -66,13 +63,11 @@ impl Directory {
             ))
         })?;
         let record = RetiredTokenRecord { tenant: tenant.id };
-        if !hashes.is_empty() && has_format_4(&self.store).await? {
-            for hash in hashes {
-                // A token stays with the first tenant that it was retired for.
-                match self.store.put_setting(author, &setting_name(hash), &record, SettingCondition::Absent).await {
-                    Err(StoreError::PreconditionFailed) => {}
-                    saved => saved?,
-                }
+        for hash in hashes {
+            // A token stays with the first tenant that it was retired for.
+            match self.store.put_setting(author, &setting_name(hash), &record, SettingCondition::Absent).await {
+                Err(StoreError::PreconditionFailed) => {}
+                saved => saved?,
             }
         }
         Ok(())

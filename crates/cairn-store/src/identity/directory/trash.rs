@@ -9,7 +9,7 @@ use cairn_types::{BucketId, BucketName, TenantId};
 
 use super::{Actor, Directory, PAGE, default_account, selected_tenant};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
-use crate::api::{Author, Bucket, BucketConfigChange, BucketSetting, Page, StoreError, update_bucket};
+use crate::api::{Author, Bucket, BucketConfigChange, BucketSetting, Page, StoreError, StoreResult, update_bucket};
 use crate::databases::Databases;
 use crate::entities::Refusal;
 use crate::history::{CommitError, Detail, HistoryName};
@@ -267,14 +267,10 @@ impl Directory {
         self.databases.trashed_bucket(bucket).await?.ok_or_else(|| unknown(id))
     }
 
-    /// Stores the limits on the tenant's right to restore the bucket. Before format 4 that right has no limits, so nothing is
-    /// stored.
+    /// Stores the limits on the tenant's right to restore the bucket.
     async fn set_terms(&self, author: &Author, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
         // The terms only prepare a change that may yet fail, so the history leaves them out.
-        match self.objects.change_bucket_config(&author.as_step(), bucket, change_to(terms)).await {
-            Err(StoreError::UpgradeRequired(_)) => Ok(()),
-            outcome => Ok(outcome.map(drop)?),
-        }
+        Ok(self.objects.change_bucket_config(&author.as_step(), bucket, change_to(terms)).await?)
     }
 
     /// Stores the terms of a bucket that was just restored. A store administrator may be deleting the bucket again. If it has
@@ -283,12 +279,9 @@ impl Directory {
         let settings = |Bucket { config, revision, .. }| {
             let stored = config.get::<TrashRecord>().ok().flatten();
             let is_withheld = revision != restored.revision && stored.is_some_and(|stored| stored.is_withheld);
-            std::future::ready(Ok(vec![BucketSetting::Config(change_to(TrashRecord { is_withheld, ..terms }))]))
+            std::future::ready(StoreResult::Ok(vec![BucketSetting::Config(change_to(TrashRecord { is_withheld, ..terms }))]))
         };
-        match update_bucket(&author.as_step(), &*self.objects, restored.id, settings).await {
-            Err(StoreError::UpgradeRequired(_)) => Ok(()),
-            outcome => Ok(outcome.map(drop)?),
-        }
+        Ok(update_bucket(&author.as_step(), &*self.objects, restored.id, settings).await.map(drop)?)
     }
 
     /// Checks that the tenant may restore the bucket, and adds this stay to what it has used (M6).

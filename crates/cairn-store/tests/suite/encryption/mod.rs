@@ -9,8 +9,8 @@ use bytes::Bytes;
 use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, ListRows};
 use cairn_store::api::{
-    Author, BodyFailed, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject, StoreError,
-    StoreResult, UploadName, UploadPart,
+    Author, BodyFailed, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, StoreError, StoreResult,
+    UploadName, UploadPart,
 };
 use cairn_store::encryption::{
     BodyEncryption, CustomerKey, DataKey, EncryptionMode, KeyRefusal, NewKey, ObjectEncryptionRecord, WrappingKey, record_of,
@@ -258,20 +258,6 @@ async fn ciphertext_is_never_returned_or_shared_as_plaintext() {
         world.store.change_object(Author::TEST, request).await.unwrap();
         assert!(is_corrupt(&world.get(name).await), "{name}");
     }
-}
-
-// C3, U1
-#[tokio::test(start_paused = true)]
-async fn nothing_is_encrypted_before_the_upgrade_is_finalized() {
-    let world = World::new().await;
-    assert!(matches!(world.new_key(EncryptionMode::Store).await, Err(StoreError::UpgradeRequired(_))));
-    assert!(matches!(world.store.check_rotation().await, Err(StoreError::UpgradeRequired(_))));
-    let new_key = NewKey::generate(EncryptionMode::Customer, WrappingKey::Customer(&customer_key(1))).await.unwrap();
-    let mut request: PutObject = world.put_request("early");
-    new_key.attach(&mut request.metadata);
-    let refused =
-        world.store.put_object(Author::TEST, request, &mut new_key.encrypt(&mut Body::new(&sample(9, 1))).unwrap()).await;
-    assert!(matches!(refused, Err(StoreError::UpgradeRequired(_))), "{refused:?}");
 }
 
 /// Invariant 8. The values were computed from the format's description with Python's `cryptography` package.

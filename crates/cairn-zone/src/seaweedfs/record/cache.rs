@@ -101,11 +101,6 @@ impl RecordCache {
         self.seen.read().clone()
     }
 
-    /// Whether the record has an entry for each volume, or gets them with the next update.
-    pub async fn takes_entries(&self) -> bool {
-        self.loaded.lock().await.takes_entries || self.seen().has_entries()
-    }
-
     /// Whether volumes must be announced before they are written to (L13).
     pub fn is_large(&self) -> bool {
         let seen = self.seen.read();

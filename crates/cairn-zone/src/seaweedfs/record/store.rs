@@ -18,7 +18,7 @@ pub struct StoredPage {
     pub entries: Vec<(Bytes, Bytes)>,
     /// Whether more entries follow.
     pub is_truncated: bool,
-    /// Whether entries may be saved. They may not while older gateways can be running (U1).
+    /// Whether entries may be saved. Only the scripted tests say no, because they inspect the record as one text.
     pub takes_entries: bool,
 }
 

@@ -26,7 +26,7 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let now = Instant::now();
-        let membership = Membership { connected: 2, sufficient: 2, format: StoreFormat::CURRENT };
+        let membership = Membership { connected: 2, sufficient: 2 };
         let mut cluster = Self { servers: Servers::default(), membership, heartbeat: now, now };
         for host in ["p", "a", "b"] {
             cluster.servers.add(endpoint(host), now);
@@ -121,7 +121,7 @@ fn every_possible_member_of_a_commit_quorum_must_respond() {
     assert!(is_refused_after(&|cluster| cluster.membership.connected = 3), "the connection string omits a standby");
     let only_one = |cluster: &mut Cluster| {
         cluster.servers.remove(&endpoint("b"));
-        cluster.membership = Membership { connected: 1, sufficient: 1, ..cluster.membership };
+        cluster.membership = Membership { connected: 1, sufficient: 1 };
     };
     assert!(is_refused_after(&only_one), "b is missing from DNS");
     let two_addresses = |cluster: &mut Cluster| {
