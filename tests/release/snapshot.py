@@ -31,7 +31,7 @@ BUCKET_READS = (
     "list_object_versions",
     "list_objects_v2",
 )
-# Only contents_format_2.py creates this bucket. Other stores are also read with the binary of format 1, after a rollback.
+# Only contents_format_2.py creates this bucket.
 HAS_FORMAT_2 = admin_request("GET", "/v1/buckets/public")[0] == 200
 FORMAT_2_BUCKET_READS = (
     "get_bucket_acl",

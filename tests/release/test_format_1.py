@@ -1,4 +1,4 @@
-"""Finalizing the upgrade of a format 1 store makes nothing public and widens no key."""
+"""The upgrade of a format 1 store makes nothing public and widens no key."""
 
 from clients import ANONYMOUS, admin, s3
 from contents import put

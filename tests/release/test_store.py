@@ -66,17 +66,11 @@ class ReleasedStore(StoreTest):
         for key in ("revoked", "expired"):
             self.assert_refused("InvalidAccessKeyId", read, "objects", "inline", key)
 
-    def test_deletions_are_recorded_at_once_and_logging_needs_format_5(self) -> None:
-        """U1: after a rollback, the released binary ignores the note of the history."""
+    def test_deletions_are_recorded_at_once(self) -> None:
         put("objects", "recorded", 10)
         s3().delete_object(Bucket="objects", Key="recorded")
-        history, store_format = admin("GET", "/v1/buckets/objects/history?key=recorded"), admin("GET", "/v1/upgrade")["format"]
-        self.assertEqual(["account root"] * (store_format >= 3), [item["caller"] for item in history["items"]])
-        if store_format < 5:
-            self.assertEqual("not-finalized", history["coverage"]["gaps"][0]["cause"])
-            status = {"LoggingEnabled": {"TargetBucket": "versions", "TargetPrefix": ""}}
-            self.assert_refused("NotImplemented", s3().put_bucket_logging, Bucket="objects", BucketLoggingStatus=status)
-            s3().put_bucket_logging(Bucket="objects", BucketLoggingStatus={})
+        history = admin("GET", "/v1/buckets/objects/history?key=recorded")
+        self.assertEqual(["account root"], [item["caller"] for item in history["items"]])
 
     def test_tenants_stay_separate(self) -> None:
         self.assertEqual(body("inline", 77), read("objects", "inline", "acme"))

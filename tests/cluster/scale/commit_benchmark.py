@@ -1,4 +1,4 @@
-"""Measures what a 4 KiB PUT costs the PostgreSQL primary, beside release 0.5.0.
+"""Measures what a 4 KiB PUT costs the PostgreSQL primary, beside release 0.7.0.
 
 Each release has its own store. Their rounds alternate, so that other work on the machine affects both alike.
 """
@@ -16,7 +16,7 @@ from harness.settings import BINARY, LONG
 ROUNDS = 9 if LONG else 3
 # The PUTs of a round, for each number of clients.
 PUTS = {1: 500, 32: 1500}
-CPU_RATIO_MAX = 0.75
+CPU_RATIO_MAX = 1.1
 TABLE_BYTES = "SELECT pg_total_relation_size('cairn.inline_bodies') + pg_total_relation_size('cairn.current_versions')"
 WAL_BYTES = "SELECT pg_current_wal_insert_lsn() - '0/0'"
 

@@ -66,6 +66,12 @@ class Gateway(harness.Gateway):
         created = self.admin("key", "create", *options)
         return {"key": created["accessKeyId"], "secret": created["secretAccessKey"]}
 
+    def operator_key(self, namespace: str, bucket: str) -> None:
+        """Creates a key as the operator does for a Bucket resource."""
+        managed_by = {"kind": "operator", "namespace": namespace, "name": bucket, "uid": "1234"}
+        grants = [{"scope": "bucket", "bucket": bucket, "access": "write"}]
+        self.post("/v1/keys", {"tenant": namespace, "grants": grants, "managedBy": managed_by})
+
     def bucket(self, name: str, *keys: str) -> None:
         self.s3.create_bucket(Bucket=name)
         self.put(name, *keys)

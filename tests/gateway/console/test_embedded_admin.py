@@ -68,7 +68,7 @@ class Administration(BrowserTest):
         gateway.admin("account", "create", "=1+1", "--tenant=research")
         owner = Session(gateway, gateway.key("--tenant=research", "--account==1+1", "--own-buckets"))
         self.assertEqual([200, 400], [owner.send("/buckets", {"name": name}).status for name in ["results", "too-many"]])
-        gateway.key("--tenant=research", "--bucket=results", "--description=Kubernetes research/results (1234)")
+        gateway.operator_key("research", "results")
         self.page.goto("/admin/keys?tenant=research")
         self.click("Create key")
         for typed, offered in [("", ["*", "results"]), ("first, r", ["first, *", "first, results"])]:

@@ -68,8 +68,15 @@ class Trust(Changing):
         self.admin(APPLY)
         app, off = self.key("default/photos-app-credentials"), self.key("default/photos-off-credentials")
         self.admin(f"key disable {off[0]}")
-        self.admin("key create --bucket photos --read-only --description 'Manifest (photos), user app, fixed'")
-        adopted = self.gateway.admin("key create --bucket photos --description 'Manifest (photos), user intruder'")
+        assert "is reserved" in self.gateway.run("key create --bucket photos --description 'Manifest (photos)'").stderr
+
+        def forge(access: str, user: str, fixed: bool) -> dict[str, str]:
+            managed_by = {"kind": "manifest", "bucket": "photos", "user": user, "fixed": fixed}
+            grants = [{"scope": "bucket", "bucket": "photos", "access": access}]
+            return self.gateway.post("/v1/keys", {"grants": grants, "managedBy": managed_by})
+
+        forge("read", "app", fixed=True)
+        adopted = forge("write", "intruder", fixed=False)
         readers = bucket(users={"app": {"readonly": True}, "off": {"readonly": True}})
         self.save(readers, secret((adopted["accessKeyId"], adopted["secretAccessKey"])))
         self.admin(APPLY)
@@ -107,7 +114,7 @@ class Trust(Changing):
         self.admin(APPLY)
         grants = [{"scope": "bucket", "bucket": "photos", "access": "write"}]
         credentials = {"accessKeyId": FIXED[0], "secretAccessKey": FIXED[1]}
-        second = {"description": "Manifest (photos)", "grants": grants, "credentials": credentials}
+        second = {"managedBy": {"kind": "manifest", "bucket": "photos", "fixed": False}, "grants": grants, "credentials": credentials}
         Side(self.gateway).api("POST", "/v1/declared-keys", second)
         result = self.gateway.run("apply -f bucket.yaml --strict")
         assert result.returncode == 3 and "several keys" in result.stdout and self.writes(FIXED), result

@@ -96,20 +96,18 @@ impl Fixture {
 
 /// Opens the stores of every release in both deployment modes with the current binary.
 pub fn stores(context: &mut Context<'_>) -> anyhow::Result<()> {
-    upgrade::chosen_releases()?.into_iter().try_for_each(|release| check_each_mode(context, "", release, check_store))
+    upgrade::chosen_releases()?.into_iter().try_for_each(|release| check_each_mode(context, release, check_store))
 }
 
-/// Runs `check` on a release's fixture of each deployment mode, with `prefix` before the names of its tests. The store's
-/// directory is kept only if the check fails.
+/// Runs `check` on a release's fixture of each deployment mode. The store's directory is kept only if the check fails.
 fn check_each_mode(
     context: &mut Context<'_>,
-    prefix: &str,
     release: &'static Release,
     check: impl Fn(&mut Checks<'_, '_>, &Fixture, Mode, &Path) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let workspace = context.workspace;
     for mode in Mode::ALL {
-        let name = format!("{prefix}{}-{}", release.fixture, mode.name());
+        let name = format!("{}-{}", release.fixture, mode.name());
         let directory = workspace.target().join("e2e").join(context.name).join(&name);
         let mut checks = Checks { context, name: &name };
         let result = check(&mut checks, &Fixture::new(workspace, release, mode), mode, &directory);
@@ -130,15 +128,18 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     if fixture.needs_admin_tokens() {
         store.accept_admin_tokens()?;
     }
+    if fixture.release.format < upgrade::PREVIOUS.format {
+        checks.run("a gateway is killed while it migrates the store", |context| store.interrupt_migration(context, &binary))?;
+    }
     let gateway = checks.run("the store opens", |context| store.serve(context, &binary))?;
     checks.run("everything reads back as recorded", |context| {
         context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))
     })?;
     checks.run("a full audit is clean", |_| gateway.audit(fixture))?;
     checks.use_store(&gateway)?;
-    checks.run("the store has kept its format", |_| {
+    checks.run("the store has the format of the previous release", |_| {
         let status = gateway.admin("upgrade status")?;
-        ensure!(status["format"] == fixture.release.format && status["canRollBack"] != status["finalized"], "{status}");
+        ensure!(status["format"] == upgrade::PREVIOUS.format && status["canRollBack"] == true, "{status}");
         Ok(())
     })?;
     let gateway = checks.run("old and new data survive finalizing the upgrade and a restart", |context| {

@@ -38,7 +38,7 @@ impl Scenario {
         self.node.rsplit_once("::test_").map_or(&self.node, |(_, name)| name)
     }
 
-    /// The release that a scenario named `from_latest` or like `from_0_3_0` upgrades. A suffix `_on_…` names its platform.
+    /// The release that a scenario named `from_latest` or like `from_0_7_0` upgrades. A suffix `_on_…` names its platform.
     pub fn release(&self) -> anyhow::Result<Option<&'static Release>> {
         let Some(version) = self.name().strip_prefix("from_") else { return Ok(None) };
         let version = version.split_once("_on_").map_or(version, |(version, _)| version);
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn only_an_upgrade_needs_a_release() {
         let version = |node: &str| Scenario { node: node.to_owned() }.release().map(|release| Some(release?.version));
-        assert_eq!(version("cluster/hosts/test_upgrade.py::test_from_0_3_0").unwrap(), Some("0.3.0"));
+        assert_eq!(version("cluster/hosts/test_upgrade.py::test_from_0_7_0").unwrap(), Some("0.7.0"));
         assert_eq!(version("cluster/kubernetes/test_upgrade.py::Upgrade::test_from_latest").unwrap(), Some(PREVIOUS.version));
         assert_eq!(version("cluster/hosts/test_install.py::test_access").unwrap(), None);
         assert!(version("cluster/hosts/test_upgrade.py::test_from_0_0_9").is_err());

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use super::store::{Mode, Store};
-use super::upgrade::{Release, THIRD};
+use super::upgrade::{RELEASES, Release};
 use super::{Checks, Fixture, check_each_mode};
 use crate::dist::architecture::Architecture;
 use crate::dist::{self, Package};
@@ -25,7 +25,7 @@ use crate::steps::{Context, trials};
 pub const TOOLS: &[&Tool] = &[&ARM64_TOOLS, &BUILDAH, &HELM, &BOTO3, &POSTGRESQL, &SEAWEEDFS];
 
 /// The first release whose fixture has erasure-coded objects.
-const WRITER: &Release = &THIRD;
+const WRITER: &Release = RELEASES[2];
 
 /// The test suite.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
@@ -55,7 +55,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     std::fs::write(&emulated, format!("#!/bin/sh\nexec {}\"$@\"\n", words.collect::<String>()))?;
     std::fs::set_permissions(&emulated, Permissions::from_mode(0o755))?;
     trials::run_on(context, "smoke", &emulated)?;
-    check_each_mode(context, "", WRITER, |checks, fixture, mode, store| move_store(checks, fixture, mode, store, &emulated))
+    check_each_mode(context, WRITER, |checks, fixture, mode, store| move_store(checks, fixture, mode, store, &emulated))
 }
 
 /// Moves a store to ARM64 and back. An embedded store loses a zone with each move, so each side decodes the other's shards.

@@ -17,6 +17,7 @@ use anyhow::{Context as _, ensure};
 
 use super::WAIT_SECONDS_MAX;
 use super::gateway::{Gateway, Options};
+use super::upgrade::PREVIOUS;
 use crate::e2e::postgresql::Postgresql;
 use crate::e2e::{certificate, fresh_directory, random_token};
 use crate::process::{self, Running, Streams};
@@ -185,13 +186,45 @@ impl Store {
 
     /// Starts a gateway with `binary` and waits until all three zones are healthy. A clustered store can have several at once.
     pub fn serve(&mut self, context: &mut Context<'_>, binary: &Path) -> anyhow::Result<Gateway> {
-        self.gateways_started += 1;
-        let name = format!("gateway-{}", self.gateways_started);
-        let data = if self.backends.is_some() { &name } else { "data" };
-        let gateway = Gateway::start(context, binary, &self.directory, data, &name, &self.options)?;
+        let mut gateway = self.start_gateway(context, binary)?;
+        gateway.wait_until_ready()?;
         self.confirm_review(&gateway)?;
         gateway.wait_until_healthy()?;
         Ok(gateway)
+    }
+
+    fn start_gateway(&mut self, context: &mut Context<'_>, binary: &Path) -> anyhow::Result<Gateway> {
+        self.gateways_started += 1;
+        let name = format!("gateway-{}", self.gateways_started);
+        let data = if self.backends.is_some() { &name } else { "data" };
+        Gateway::start(context, binary, &self.directory, data, &name, &self.options)
+    }
+
+    /// Starts a gateway on a store of an old format, and kills it as soon as it has raised the fence (U2).
+    pub(super) fn interrupt_migration(&mut self, context: &mut Context<'_>, binary: &Path) -> anyhow::Result<()> {
+        let gateway = self.start_gateway(context, binary)?;
+        self.wait_for_fence(PREVIOUS.format)?;
+        drop(gateway);
+        if let Some(postgresql) = self.postgresql() {
+            // No gateway of the dump can hold a lease, so the later gateways are spared the waits for it.
+            process::capture(postgresql.psql().args(["--command", "UPDATE cairn.fence SET had_older = false"]))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the catalog database, or one embedded zone, locks out the binaries that lack this format.
+    pub(super) fn wait_for_fence(&self, format: u32) -> anyhow::Result<()> {
+        wait::until("the fence has risen", WAIT_SECONDS_MAX, || {
+            let (found, expected) = if let Some(postgresql) = self.postgresql() {
+                let query = ["--command", "SELECT 'format ' || format FROM cairn.fence"];
+                (process::capture(postgresql.psql().args(query))?, format!("format {format}"))
+            } else {
+                (std::fs::read_to_string(self.directory.join("data/geneva/identity"))?, format!("\"format\": {format}"))
+            };
+            ensure!(found.contains(&expected), "{found}");
+            Ok(())
+        })
+        .map(drop)
     }
 
     /// Confirms the review that the store awaits, if any (P5). That is the last step of the documented restore.

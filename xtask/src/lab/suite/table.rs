@@ -10,7 +10,7 @@ use super::elections::Returning;
 use super::gateways::Fault::{Cut, Hang, Kill};
 use super::gateways::Which;
 use super::itself::{Killed, Outage};
-use crate::e2e::release::upgrade::{FIFTH, FOURTH, PREVIOUS, SECOND, SIXTH, THIRD};
+use crate::e2e::release::upgrade::PREVIOUS;
 use crate::provision::{SEAWEEDFS, SEAWEEDFS_LARGE_DISK};
 
 type Function = fn(&mut Suite<'_, '_>) -> anyhow::Result<()>;
@@ -250,22 +250,9 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
     ),
     (
         "lab-upgrade",
-        &[
-            own("from_latest", "a rolling upgrade from the latest release fails no request", |suite| {
-                suite.rolling_upgrade(&PREVIOUS)
-            }),
-            own("from_0_6_0", "a rolling upgrade fails no request", |suite| suite.rolling_upgrade(&SIXTH)),
-            own("from_0_5_0", "a rolling upgrade fails no request", |suite| suite.rolling_upgrade(&FIFTH)),
-            own("from_0_4_0", "a rolling upgrade fails no request, and finalizing locks a paused gateway out", |suite| {
-                suite.rolling_upgrade(&FOURTH)
-            }),
-            own("from_0_3_0", "a rolling upgrade fails no request, and finalizing locks a paused gateway out", |suite| {
-                suite.rolling_upgrade(&THIRD)
-            }),
-            own("from_0_2_0", "a rolling upgrade fails no request, and finalizing locks a paused gateway out", |suite| {
-                suite.rolling_upgrade(&SECOND)
-            }),
-        ],
+        &[own("from_latest", "a rolling upgrade from the latest release fails no request", |suite| {
+            suite.rolling_upgrade(&PREVIOUS)
+        })],
     ),
     (
         "lab-clients",

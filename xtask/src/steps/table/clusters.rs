@@ -165,11 +165,11 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "lab-upgrade",
-        what: "a rolling upgrade from 0.2.0 or a later release fails no request, and finalizing locks older gateways out",
+        what: "a rolling upgrade from the latest release fails no request, and finalizing locks its gateways out",
         tier: Tier::Release,
         load: Load::Exclusive,
-        seconds: 1200,
-        cpu_seconds: 1340,
+        seconds: 240,
+        cpu_seconds: 270,
         ..LAB
     },
     Step {
@@ -239,7 +239,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "hosts-upgrade",
-        what: "hosts are upgraded from 0.3.0 and from each later release as documented, and no request fails",
+        what: "hosts are upgraded from the latest release as documented, and no request fails",
         tier: Tier::Release,
         seconds: 1800,
         cpu_seconds: 1400,

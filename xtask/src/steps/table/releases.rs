@@ -60,18 +60,6 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
-        name: "upgrade",
-        what: "an upgraded store can be rolled back to each released binary until the upgrade is finalized",
-        tier: Tier::Release,
-        needs: e2e::release::STORE_TOOLS,
-        // It builds six releases.
-        seconds: 7500,
-        cpu_seconds: 11_400,
-        minutes_max: 240,
-        run: e2e::release::upgrade::run,
-        ..SUITE
-    },
-    Step {
         name: "upgrade-latest",
         what: "an upgraded store can be rolled back to the latest release",
         tier: Tier::Extended,

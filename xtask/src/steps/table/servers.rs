@@ -433,10 +433,10 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "commit-benchmark",
-        what: "measures the CPU time and the space that a 4 KiB PUT costs the PostgreSQL primary, beside release 0.5.0",
+        what: "measures the CPU time and the space that a 4 KiB PUT costs the PostgreSQL primary, beside release 0.7.0",
         needs: CLUSTER,
         minutes_max: 40,
-        run: |context| run_beside(context, "0.5.0", all(&["cluster/scale/commit_benchmark.py"], 1)),
+        run: |context| run_beside(context, "0.7.0", all(&["cluster/scale/commit_benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
