@@ -1,5 +1,6 @@
 //! Automated checks of the project's own style rules.
 
+mod imports;
 mod layers;
 mod pages;
 mod rules;
@@ -33,6 +34,7 @@ const CHECKS: &[Check] = &[
     ("a module starts with a doc comment", |tree| rust::modules_without_docs(&tree.sources)),
     ("a property test takes its seed from cairn-seeds", |tree| rust::unseeded_properties(&tree.sources)),
     ("dependencies between crates point downwards", |tree| layers::upward_dependencies(&tree.metadata)),
+    ("no module that an admin handler imports reaches the router", |tree| imports::cycle_through_router(&tree.sources)),
     ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
     ("tasks and threads start through cairn-jobs", |tree| tasks::bare_spawns(&tree.sources)),
     ("every file of Python tests is in a suite", |tree| suites::files_without_suite(&tree.sources)),
