@@ -126,17 +126,12 @@ impl StoreStatus {
         self.quorums.iter().filter_map(Quorum::finding).collect()
     }
 
-    /// Adds this status's findings to the `reasons` of [`crate::WeakPoints`], which are `None` if unknown. Those come from
-    /// another request, which may have been too early or too slow for a fault that this status shows.
+    /// The `reasons` of [`crate::WeakPoints`], which are `None` if unknown. This status's findings stand in for reasons that are
+    /// unknown or empty, because their request may have been too slow or too early for a fault that this status shows.
     #[must_use]
     pub fn weak_points(&self, reasons: Option<Vec<String>>) -> Option<Vec<String>> {
-        let mut all = self.quorum_findings();
-        if all.is_empty() {
-            return reasons;
-        }
-        let others: Vec<_> = reasons.into_iter().flatten().filter(|reason| !all.contains(reason)).collect();
-        all.extend(others);
-        Some(all)
+        let findings = self.quorum_findings();
+        if reasons.as_ref().is_none_or(Vec::is_empty) && !findings.is_empty() { Some(findings) } else { reasons }
     }
 
     /// Whether all three zones are healthy and repair has nothing to do.

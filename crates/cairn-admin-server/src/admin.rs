@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use cairn_admin_api::ConsoleLink;
+use cairn_admin_api::{ConsoleLink, Quorum};
 use cairn_catalog::postgres::PostgresSettings;
 use cairn_s3::S3Service;
 use cairn_types::ZoneName;
@@ -71,6 +71,8 @@ pub struct Admin {
     pub backups: Backups,
     /// Warnings about what the gateway's manifests declare but the gateway has not created.
     pub(crate) manifest_findings: parking_lot::Mutex<Vec<String>>,
+    /// The last count of the catalog's servers, and when it ended.
+    pub(crate) last_count: tokio::sync::Mutex<Option<(tokio::time::Instant, Vec<Quorum>)>>,
     pub(crate) locks: locks::Locks,
     pub(crate) admission: admission::Admission,
 }
@@ -87,6 +89,7 @@ impl Admin {
             migration: parking_lot::Mutex::default(),
             backups: Backups::default(),
             manifest_findings: parking_lot::Mutex::default(),
+            last_count: tokio::sync::Mutex::default(),
             locks: locks::Locks::default(),
             admission: admission::Admission::default(),
         })

@@ -26,7 +26,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 async fn weak_points(admin: &Admin) -> ApiResult<api::WeakPoints> {
     let services = admin.services()?;
-    let (mut found, quorums) = tokio::join!((admin.config.weak_points)(), Box::pin(super::quorums::all(services)));
+    let (mut found, quorums) = tokio::join!((admin.config.weak_points)(), Box::pin(super::quorums::all(admin, services)));
     found.reasons.splice(..0, quorums.iter().filter_map(api::Quorum::finding));
     Ok(found)
 }

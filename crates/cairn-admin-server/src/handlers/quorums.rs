@@ -4,14 +4,28 @@ use cairn_admin_api as api;
 use cairn_catalog::postgres::{Members, Quorum, QuorumKind};
 use cairn_store::api::StoreResult;
 use futures::FutureExt as _;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
-use crate::{Database, Mode, Services};
+use crate::{Admin, Database, Mode, Services};
 
 /// The groups of all databases. It takes a few seconds if a server does not respond.
-pub(super) async fn all(services: &Services) -> Vec<api::Quorum> {
+pub(super) async fn all(admin: &Admin, services: &Services) -> Vec<api::Quorum> {
     // Without the boxes, the futures of the callers nest deeper than the compiler's limit.
     let counts: Vec<_> = services.databases().enumerate().map(|(number, database)| of(database, number).boxed()).collect();
-    futures::future::join_all(counts).await.into_iter().flatten().collect()
+    shared(&admin.last_count, async { futures::future::join_all(counts).await.concat() }).await
+}
+
+/// Runs `count`, unless another one is running, whose result then serves this caller too. `cairn status` and the console request
+/// the status and the weak points at the same time.
+async fn shared<T: Clone>(last: &Mutex<Option<(Instant, T)>>, count: impl Future<Output = T>) -> T {
+    let asked = Instant::now();
+    let mut last = last.lock().await;
+    if let Some((_, result)) = last.as_ref().filter(|(ended, _)| *ended > asked) {
+        return result.clone();
+    }
+    let result = count.await;
+    last.insert((Instant::now(), result)).1.clone()
 }
 
 /// An unavailable database is not queried, so that it delays no report.
@@ -40,4 +54,13 @@ fn view(quorum: Quorum, database: usize) -> api::Quorum {
         },
         Err(problem) => api::Quorum { database, kind, members: None, problem: Some(problem) },
     }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn only_requests_that_overlap_share_a_count() {
+    let last = Mutex::default();
+    let count = |result| shared(&last, tokio::time::sleep(std::time::Duration::from_secs(1)).map(move |()| result));
+    assert_eq!(tokio::join!(biased; count(1), count(2)), (1, 1));
+    assert_eq!(count(3).await, 3);
 }

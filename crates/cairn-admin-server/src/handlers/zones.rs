@@ -49,7 +49,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let (mut status, others, quorums) = tokio::join!(
         Box::pin(status_of(admin, &services.first, reason, CATALOG_TIMEOUT)),
         futures::future::join_all(others),
-        Box::pin(super::quorums::all(services))
+        Box::pin(super::quorums::all(admin, services))
     );
     status.quorums = quorums;
     for (number, (other, is_available)) in (1..).zip(others) {
