@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 use super::connection::RawConnection;
-use super::failure::{Failure, describe};
-use super::schema;
+use super::failure::describe;
+use super::schema::open_primary;
 use super::settings::PostgresSettings;
 use crate::{CatalogError, CatalogResult};
 
@@ -73,13 +73,6 @@ pub async fn server_addresses(settings: &PostgresSettings) -> CatalogResult<Serv
     Ok(servers)
 }
 
-pub(super) async fn open_primary(settings: &PostgresSettings) -> CatalogResult<RawConnection> {
-    schema::open(settings).await.map_err(|failure| match failure {
-        Failure::Rejected(error) => error,
-        Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
-    })
-}
-
 /// Whether a session's gateway ignores the promotion gate. An older schema lacks the SQL function, and then every session ignores
 /// the gate. A new database also lacks the table, and has no sessions.
 async fn has_ungated_sessions(connection: &RawConnection) -> Result<bool, tokio_postgres::Error> {
@@ -96,16 +89,6 @@ async fn has_ungated_sessions(connection: &RawConnection) -> Result<bool, tokio_
 pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
     let connection = open_primary(settings).await?;
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
-    // A held primary is reported first, because the usual advice for a missing standby would destroy the changes that the primary
-    // lacks. An error is ignored, because a schema of 0.5.0 has no table `holds`.
-    let holders =
-        connection.client().query_typed_one("SELECT string_agg(server, ' and ') FROM holds WHERE NOT is_accepted", &[]).await;
-    if let Some(holders) = holders.ok().and_then(|row| row.get::<_, Option<String>>(0)) {
-        return Err(CatalogError::Unavailable(format!(
-            "the primary is held, because it lacks acknowledged changes that are on {holders}. Rebuild no server, and follow \
-             docs/operations/failover.md#the-primary-is-held"
-        )));
-    }
     let text = "SELECT current_setting('server_version'), host(inet_server_addr()), current_setting('synchronous_standby_names'), \
         (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')), \
         current_setting('max_locks_per_transaction')::bigint, \

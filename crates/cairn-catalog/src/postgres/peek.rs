@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use tokio_postgres::error::SqlState;
 
 use super::failure::describe;
-use super::inspect::open_primary;
+use super::schema::open_primary;
 use super::settings::PostgresSettings;
 use crate::notes::Note;
 use crate::state::notes::from_row;

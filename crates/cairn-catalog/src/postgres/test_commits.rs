@@ -2,7 +2,8 @@
 
 use super::connection::RawConnection;
 use super::failure::describe;
-use super::inspect::{inspect, open_primary};
+use super::inspect::inspect;
+use super::schema::open_primary;
 use super::settings::PostgresSettings;
 use crate::{CatalogError, CatalogResult};
 
