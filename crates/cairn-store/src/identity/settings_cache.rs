@@ -14,6 +14,7 @@
 //!
 //! The cache limits its bytes, and [`super::loader`] the cost of a miss (A9).
 
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,10 +204,32 @@ impl SettingsCache {
         state.buckets.retain(|entry| entry.value.tenant != tenant);
     }
 
-    /// Waits until a load may read from the catalog. Returns the confirmation to go on with.
-    async fn confirmed_for(&self, core: &Core, load: &mut Load<'_>, earlier: Confirmed) -> StoreResult<Confirmed> {
-        load.wait_to_read().await?;
-        if load.has_turn() { self.confirmed(core).await } else { Ok(earlier) }
+    /// Reads a value that `find` has not found in the cache. `size` returns its tenant and its stored bytes. A large value is
+    /// dropped, and read again in its tenant's turn, unless another request has cached it by then (A9).
+    async fn read_missing<Cached, Found, Reading: Future<Output = StoreResult<Option<Found>>>>(
+        &self,
+        core: &Core,
+        load: &mut Load<'_>,
+        mut confirmed: Confirmed,
+        find: impl Fn(&CachedSettings, Confirmed) -> Option<Cached>,
+        read: impl Fn() -> Reading,
+        size: impl Fn(&Found) -> (TenantId, usize),
+    ) -> StoreResult<ControlFlow<Cached, Entry<Option<Found>>>> {
+        loop {
+            load.wait_to_read().await?;
+            if load.has_turn() {
+                confirmed = self.confirmed(core).await?;
+            }
+            let local = match self.cached(|state| find(state, confirmed)) {
+                Ok(cached) => return Ok(ControlFlow::Break(cached)),
+                Err(local) => local,
+            };
+            // The value is read after the epoch. If it is newer than that epoch, the only cost is one extra read later.
+            let value = read().await?;
+            if value.as_ref().map(&size).is_none_or(|(tenant, bytes)| load.accepts(tenant, bytes)) {
+                return Ok(ControlFlow::Continue(Entry { epoch: confirmed.epoch, local, value }));
+            }
+        }
     }
 
     fn confirmed_within(&self, age_max: Duration) -> Option<Confirmed> {
@@ -301,30 +324,25 @@ impl SettingsCache {
         &self,
         core: &Core,
         access_key_id: &str,
-        mut confirmed: Confirmed,
+        confirmed: Confirmed,
         wall: WallTime,
     ) -> StoreResult<Result<CachedKey, Option<EndedKey>>> {
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
         let evict = |tenant| self.evict(tenant);
         let mut load = self.loader.begin(&access_key_id, core.config.request_timeout, &evict);
-        let (found, local) = loop {
-            confirmed = self.confirmed_for(core, &mut load, confirmed).await?;
-            let local = match self.cached(|state| state.current_key(access_key_id, confirmed, wall)) {
-                Ok(cached) => return Ok(Ok(cached)),
-                Err(local) => local,
-            };
-            // The key is read after the epoch. If the key is newer than that epoch, the only cost is one extra read later.
-            let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
-            if found.as_ref().is_none_or(|found| load.accepts(found.record.tenant, sizes::of_stored_key(found))) {
-                break (found, local);
-            }
+        let find = |state: &CachedSettings, confirmed| state.current_key(access_key_id, confirmed, wall);
+        let read = || core.query(|catalog| catalog.access_key(name.clone()));
+        let size = |found: &FoundAccessKey| (found.record.tenant, sizes::of_stored_key(found));
+        let Entry { epoch, local, value: found } = match self.read_missing(core, &mut load, confirmed, find, read, size).await? {
+            ControlFlow::Break(cached) => return Ok(Ok(cached)),
+            ControlFlow::Continue(read) => read,
         };
         let ended = found.as_ref().map(if_unusable);
         let Some(cached) = self.usable(core, &mut load, found).await? else {
             self.state.lock().access_keys.remove(access_key_id);
             return Ok(Err(ended));
         };
-        let entry = Entry { epoch: confirmed.epoch, local, value: cached.clone() };
+        let entry = Entry { epoch, local, value: cached.clone() };
         let bytes = sizes::of_key(&cached.key);
         self.state.lock().access_keys.insert(access_key_id.into(), entry, bytes);
         Ok(Ok(cached))
@@ -402,29 +420,29 @@ impl SettingsCache {
         core: &Core,
         key: BucketKey,
         accept: &AcceptBucket<'_>,
-        mut confirmed: Confirmed,
+        confirmed: Confirmed,
     ) -> StoreResult<Option<Arc<Bucket>>> {
         let evict = |tenant| self.evict(tenant);
         let mut load = self.loader.begin(&key, core.config.request_timeout, &evict);
-        let (mut bucket, stored, local) = loop {
-            confirmed = self.confirmed_for(core, &mut load, confirmed).await?;
-            let local = match self.cached(|state| state.current_bucket(&key, confirmed.epoch)) {
-                Ok(bucket) => return Ok(Some(bucket)),
-                Err(local) => local,
-            };
+        let find = |state: &CachedSettings, confirmed: Confirmed| state.current_bucket(&key, confirmed.epoch);
+        let read = || async {
             let found = match &key {
                 BucketKey::Name(tenant, name) => core.query(|catalog| catalog.bucket_by_name(*tenant, name.clone())).await?,
                 BucketKey::Id(id) | BucketKey::Body(id) => core.query(|catalog| catalog.bucket(*id)).await?,
             };
-            let Some(bucket) = found.and_then(accept).map(Bucket::from) else {
-                self.state.lock().buckets.remove(&key);
-                return Ok(None);
-            };
+            let Some(bucket) = found.and_then(accept).map(Bucket::from) else { return Ok(None) };
             let mut stored = Vec::new();
             bucket.config.write(&mut stored);
-            if load.accepts(bucket.tenant, stored.len()) {
-                break (bucket, stored, local);
-            }
+            Ok(Some((bucket, stored)))
+        };
+        let size = |(bucket, stored): &(Bucket, Vec<u8>)| (bucket.tenant, stored.len());
+        let Entry { epoch, local, value } = match self.read_missing(core, &mut load, confirmed, find, read, size).await? {
+            ControlFlow::Break(bucket) => return Ok(Some(bucket)),
+            ControlFlow::Continue(read) => read,
+        };
+        let Some((mut bucket, stored)) = value else {
+            self.state.lock().buckets.remove(&key);
+            return Ok(None);
         };
         // A copy, because the catalog's records may be slices that keep much larger buffers alive.
         let stored_bytes = stored.len();
@@ -438,7 +456,7 @@ impl SettingsCache {
         }
         let bucket = Arc::new(bucket);
         load.track(&bucket, own_bytes)?;
-        let entry = Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) };
+        let entry = Entry { epoch, local, value: Arc::clone(&bucket) };
         let mut state = self.state.lock();
         // The bucket is also cached by ID, because a write looks its limits up by the ID.
         if matches!(key, BucketKey::Name(..)) {
