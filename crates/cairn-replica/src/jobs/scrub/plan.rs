@@ -77,7 +77,7 @@ impl ScrubScan {
         Some((among.iter().filter(|zone| self.cursors[zone.get()] == cursor).collect(), after))
     }
 
-    /// Claims the result of [`ScrubScan::next`] up to `last`. Returns `None` if there is no such blob.
+    /// Claims the result of [`ScrubScan::next`] up to `last`. Without such a blob, it only moves the cursors.
     pub fn claim(
         &mut self,
         session: SessionId,
@@ -90,8 +90,10 @@ impl ScrubScan {
         for zone in zones.iter() {
             self.cursors[zone.get()] = if is_end { ClaimCursor::End } else { ClaimCursor::After(last.or(after)) };
         }
-        self.bytes.1 += bytes;
-        let claim = Claim { session, zones: zones.bits(), range: BlobRange { after, last: last? } };
+        let (_, claimed_bytes) = &mut self.bytes;
+        *claimed_bytes += bytes;
+        let last = last?;
+        let claim = Claim { session, zones: zones.bits(), range: BlobRange { after, last } };
         self.claims.push(claim);
         Some(claim)
     }

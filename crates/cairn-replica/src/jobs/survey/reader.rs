@@ -22,6 +22,13 @@ enum Scope {
     Everything,
 }
 
+/// Which blobs a pass is reading.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    InIdOrder,
+    Incomplete,
+}
+
 pub(super) struct PassReader {
     id: PassId,
     indexed: Coverage,
@@ -67,13 +74,13 @@ impl PassReader {
     /// Classifies one page, and returns the number of blobs that it read.
     pub async fn advance(&self, replicator: &Replicator, pass: &mut Pass, losses: &Losses) -> PortResult<usize> {
         let Some(from) = pass.next else { return Ok(0) };
-        let is_in_order = matches!(from, BlobCursor::All(_));
+        let stage = if matches!(from, BlobCursor::All(_)) { Stage::InIdOrder } else { Stage::Incomplete };
         let page = self.read(replicator, from, losses).await?;
         // A pass that has wrapped around ends where it began.
-        let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
+        let end = if pass.has_wrapped && stage == Stage::InIdOrder { pass.origin } else { None };
         for blob in &page.blobs {
             let is_past_end = end.is_some_and(|end| blob.id > end);
-            if self.counts_now(replicator, blob, is_in_order) && !is_past_end {
+            if self.counts_now(replicator, blob, stage) && !is_past_end {
                 self.classify(replicator, pass, blob, losses);
                 pass.has_unusable_copy |= !self.check_copies(replicator, blob, losses).await;
             }
@@ -83,19 +90,20 @@ impl PassReader {
             _ => false,
         };
         pass.next = if has_reached_end { None } else { page.next };
-        if is_in_order && pass.next.is_none() {
+        if stage == Stage::InIdOrder && pass.next.is_none() {
             self.begin_next_stage(pass);
         }
         Ok(page.blobs.len())
     }
 
-    /// Whether this pass classifies the blob in its current stage: the scan in ID order, or else that of the incomplete blobs.
-    fn counts_now(&self, replicator: &Replicator, blob: &Blob, is_in_order: bool) -> bool {
+    /// Whether this pass classifies the blob in this stage.
+    fn counts_now(&self, replicator: &Replicator, blob: &Blob, stage: Stage) -> bool {
         if matches!(self.scope, Scope::Volumes(_)) {
             // The scan in ID order counts the affected blobs, and the scan of the incomplete blobs counts the others. A blob that
             // loses its locator in a faulty volume meanwhile becomes incomplete, so the second scan finds it.
             let is_affected = blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
-            if is_affected != is_in_order {
+            let counting_stage = if is_affected { Stage::InIdOrder } else { Stage::Incomplete };
+            if stage != counting_stage {
                 return false;
             }
         }
