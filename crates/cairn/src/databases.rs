@@ -90,16 +90,8 @@ fn database(store: &Arc<Store>, catalog: Arc<Catalog>, backend: Backend) -> Data
 
 /// Creates the router, and starts the job that reconciles its bucket names.
 fn shard(engines: &Engines, databases: &Databases) -> Arc<ShardedStore> {
-    // The numbers of the databases that take new buckets. The first database is number 0.
-    let mut for_new_buckets = Vec::new();
-    if engines.takes_buckets() {
-        for_new_buckets.push(0);
-    }
-    for (index, additional) in engines.additional().iter().enumerate() {
-        if additional.takes_buckets {
-            for_new_buckets.push(index + 1);
-        }
-    }
+    let takes_buckets = std::iter::once(engines.takes_buckets()).chain(engines.additional().iter().map(|own| own.takes_buckets));
+    let for_new_buckets = takes_buckets.enumerate().filter(|(_, takes)| *takes).map(|(number, _)| number).collect();
     let sharded = ShardedStore::new(databases.clone(), for_new_buckets);
     if !databases.additional().is_empty() {
         sharded.start_reconciliation();

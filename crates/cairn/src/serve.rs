@@ -201,7 +201,7 @@ async fn listen(
         weak_points: crate::doctor::redundancy::weak_points(&setup.environment, foundation, setup.placement.clone()),
         log_check: logging::warning,
     });
-    let metrics = Metrics::new(admin.clone(), setup.certificates.clone());
+    let metrics = Metrics::new(admin.clone(), setup.certificates.clone(), setup.placement.clone());
     let metrics_address = metrics_port.as_ref().and_then(|port| port.local_addr().ok());
     let mut metrics_listener = Tasks::default();
     let serving = metrics_port.map(|port| metrics.clone().run(port, metrics_listener.stop.subscribe()));
@@ -263,7 +263,7 @@ async fn serve(setup: &Setup, control: &Control, ports: Ports, opened: Opened, m
     let console = ports.console.map(|bound| bound.assemble(admin, &service, metrics.sign_ons(), setup.tls.clone()));
     let links = console.as_ref().map(|(console, _)| Arc::downgrade(console) as Weak<dyn LinkIssuer>);
     admin.open(services, &service, links, gateway_name(ports.s3_address));
-    metrics.serving(service.clone(), setup.placement.clone());
+    metrics.serving(service.clone());
     let mut clients = Tasks::default();
     if let Some((console, port)) = console {
         clients.running.push(spawn_essential("console listener", console.run(port, clients.stop.subscribe())));

@@ -42,30 +42,21 @@ pub struct Metrics {
     certificates: Vec<Arc<dyn Reloadable>>,
     sign_ons: Arc<SignOnCounts>,
     service: OnceLock<S3Service>,
-    placement: OnceLock<Arc<PlacementCheck>>,
+    placement: Option<Arc<PlacementCheck>>,
     /// The cached text of `/metrics`, and when it was collected.
     last: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 
 impl Metrics {
     /// Creates the endpoint before the store is open.
-    pub fn new(admin: Arc<Admin>, certificates: Vec<Arc<dyn Reloadable>>) -> Arc<Self> {
-        Arc::new(Self {
-            admin,
-            certificates,
-            sign_ons: Arc::default(),
-            service: OnceLock::new(),
-            placement: OnceLock::new(),
-            last: tokio::sync::Mutex::default(),
-        })
+    pub fn new(admin: Arc<Admin>, certificates: Vec<Arc<dyn Reloadable>>, placement: Option<Arc<PlacementCheck>>) -> Arc<Self> {
+        let last = tokio::sync::Mutex::default();
+        Arc::new(Self { admin, certificates, placement, sign_ons: Arc::default(), service: OnceLock::new(), last })
     }
 
-    /// Adds the S3 service's metrics, and the placement of a clustered store.
-    pub fn serving(&self, service: S3Service, placement: Option<Arc<PlacementCheck>>) {
+    /// Adds the metrics of the S3 service, which exists once the store is open.
+    pub fn serving(&self, service: S3Service) {
         let _ = self.service.set(service);
-        if let Some(check) = placement {
-            let _ = self.placement.set(check);
-        }
     }
 
     /// The counters for the console's single sign-on.
@@ -82,7 +73,7 @@ impl Metrics {
         }
         let (mut text, placement) = tokio::join!(
             collect::collect(&self.admin, self.service.get(), &self.certificates, &self.sign_ons),
-            Box::pin(collect::placement(self.placement.get())),
+            Box::pin(collect::placement(self.service.get().and(self.placement.as_ref()))),
         );
         text.push_str(&placement);
         *last = Some((Instant::now(), text.clone()));

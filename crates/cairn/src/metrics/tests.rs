@@ -39,7 +39,7 @@ fn names_follow_prometheus_conventions() {
 
 #[tokio::test]
 async fn metrics_are_served_before_the_store_is_open() {
-    let metrics = Metrics::new(Admin::unopened(), Vec::new());
+    let metrics = Metrics::new(Admin::unopened(), Vec::new(), None);
     let response = metrics.respond(&Method::GET, "/metrics").await;
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(response.headers()[http::header::CONTENT_TYPE], CONTENT_TYPE);
