@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 pub enum PromotionGateState {
     /// No election loses an acknowledged write.
     Protected,
-    /// The gate is off, or not everything obeys it. An administrator can change that.
+    /// The gate has no record of approvals, which stops writes, or not everything obeys it.
     Unprotected,
-    /// This database cannot have the gate, or its administrator has declined it.
+    /// The administrator has declared that someone else is responsible for this database's failover.
     Unavailable,
     /// The gateway cannot find out.
     Unknown,
@@ -38,19 +38,28 @@ pub struct PromotionGate {
     /// The servers that the store waits for, while no server can be approved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
-    /// The servers that need a new copy of the primary, because an administrator has promoted a server without proof.
+    /// The servers that cannot become the primary, because they may have another history, as after an override.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excluded: Vec<String>,
 }
 
 impl PromotionGate {
+    /// Whether gateways wait for the first record of approvals.
+    #[must_use]
+    pub fn lacks_record(&self) -> bool {
+        self.state == PromotionGateState::Unprotected
+            && self.server.is_none()
+            && self.blocked.is_some()
+            && self.blocked == self.reason
+    }
+
     /// Says in one sentence whether the gate protects the database. The next step follows, if `reason` includes one.
     #[must_use]
     pub fn summary(&self) -> String {
         let verdict = match self.state {
             PromotionGateState::Protected => "The promotion gate protects the catalog: no election loses an acknowledged write",
             PromotionGateState::Unprotected => "The promotion gate does not protect the catalog",
-            PromotionGateState::Unavailable => "The catalog has no promotion gate",
+            PromotionGateState::Unavailable => "Failover is external, so the catalog has no promotion gate",
             PromotionGateState::Unknown => "Whether the promotion gate protects the catalog is unknown",
         };
         printable(&self.reason.as_ref().map_or_else(|| format!("{verdict}."), |reason| format!("{verdict}: {reason}.")))
@@ -61,7 +70,12 @@ impl PromotionGate {
     #[must_use]
     pub fn wait(&self, database: Option<usize>) -> Option<String> {
         let option = database.map_or_default(|number| format!(" --database {number}"));
-        let text = if let Some(reason) = &self.blocked {
+        let text = if let Some(reason) = self.blocked.as_ref().filter(|_| self.lacks_record()) {
+            format!(
+                "Gateways acknowledge no write until the promotion gate has a record of approvals: {reason}. See \
+                 docs/operations/failover.md#the-record-is-missing."
+            )
+        } else if let Some(reason) = &self.blocked {
             let servers = self.waits_for.join(" or ");
             let wait = if servers.is_empty() { String::new() } else { format!(" The store waits for {servers}.") };
             format!(
@@ -72,8 +86,8 @@ impl PromotionGate {
             return None;
         } else {
             format!(
-                "A server was promoted without proof, so Cairn must copy the primary to {}. Start them with their \
-                 cluster manager, as in step 4 of docs/operations/failover.md#promote-a-server.",
+                "The promotion gate excludes servers that may have another history, so Cairn may have to copy the primary to {}. \
+                 Start them with their cluster manager, as in step 4 of docs/operations/failover.md#promote-a-server.",
                 self.excluded.join(" and ")
             )
         };
@@ -86,7 +100,7 @@ impl PromotionGate {
         let is_notable = matches!(self.state, PromotionGateState::Unprotected | PromotionGateState::Unknown);
         let prefix = database.map_or_default(|number| format!("Catalog database {number}. "));
         let mut findings = Vec::from_iter(self.wait(database));
-        if is_notable {
+        if is_notable && !self.lacks_record() {
             findings.push(self.summary());
         }
         findings.into_iter().map(|text| format!("{prefix}{text}")).collect()

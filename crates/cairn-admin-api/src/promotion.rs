@@ -28,7 +28,7 @@ pub struct PromoteServer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Promotion {
-    /// Whether the promotion gate is on.
+    /// Whether the database has the promotion gate. If not, its failover is external.
     pub gated: bool,
     /// The servers.
     pub servers: Vec<PromotionCandidate>,

@@ -96,11 +96,8 @@ fn outcome(promotion: &Promotion, name: &str) -> String {
     if !promotion.promoted {
         return format!("{name} is chosen, but is not the primary yet. Repeat this command until it is.\n");
     }
-    let next = if promotion.gated {
-        "Start the other servers now. With Patroni, Cairn gives each a new copy of the database. On Kubernetes, replace both."
-    } else {
-        "Give each other server a new copy of the database (docs/operations/failover.md#promote-a-server)."
-    };
+    let next =
+        "Start the other servers now. With Patroni, Cairn gives each a new copy of the database. On Kubernetes, replace both.";
     format!("{name} is the primary.\n{next}\nWrites resume when {name} has a standby.\n{REVIEW}\n")
 }
 

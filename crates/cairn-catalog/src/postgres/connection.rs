@@ -25,6 +25,7 @@ use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{AsyncMessage, Client, Config, Row, Statement};
 
+use super::failover::holds;
 use super::failure::{Failure, announces_restart, describe};
 use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 use super::statements::StatementCache;
@@ -194,6 +195,11 @@ impl RawConnection {
         let raw = Self::open(settings, &target.config).await?;
         super::pooler::check(&raw.client, &Self::open(settings, &target.config).await?.client).await?;
         let instance = raw.primary_instance().await?;
+        // A hold is reported first, because it also keeps the record of approvals from being created.
+        let holders = holds::holders(&raw.client).await?;
+        if !holders.is_empty() {
+            return Err(Failure::Unreachable(holds::advice(&holders)));
+        }
         settings.check_witness(&Primary { endpoint: target.endpoint, instance }).await?;
         raw.check(settings).await?;
         // Clears earlier warnings.

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use super::columns::unsigned;
 use super::failover::approvals::{self, ApprovedTimelines};
 use super::failover::election::Divergence;
-use super::failover::holds::{CommitKind, accept_loss};
 use super::failure::Failure;
 use super::fast_path::{FastPath, JudgedBuckets};
 use super::locks::Locks;
@@ -150,12 +149,6 @@ impl PostgresMachine {
     /// garbage collection and chunk moves are paused.
     pub async fn has_unreviewed_loss(&self) -> CatalogResult<bool> {
         Ok(self.generations().await?.has_unreviewed_loss())
-    }
-
-    /// Ends a hold, and gives up the changes that the primary lacks (P12). Only an administrator may decide that. Returns whether
-    /// the primary was held.
-    pub fn accept_loss(&self) -> CatalogFuture<'_, bool> {
-        Box::pin(async { accept_loss(self.inner.pool.monitor(), self.inner.pool.settings()).await.map_err(Failure::into_error) })
     }
 
     /// Records a restore from a backup (P5). Call it after every restore, because only gateways that kept running can detect one.
@@ -400,7 +393,7 @@ impl MachineInner {
                 }
                 Attempt::Unresolved { lane, number, outcome, reason } => {
                     tracing::warn!(lane, number, reason, "the outcome of a commit is unknown");
-                    match self.pool.resolve_commit(lane, number, CommitKind::of(&command), until).await {
+                    match self.pool.resolve_commit(lane, number, until).await {
                         Resolution::Committed(_) => {
                             self.sessions.lock().note(&outcome, lane);
                             return Ok(outcome);
@@ -433,7 +426,7 @@ impl MachineInner {
         match transacted {
             Ok(attempt) => {
                 if let Some(outcome) = &committing {
-                    self.pool.monitor().acknowledged(connection.lane, number, CommitKind::of(command));
+                    self.pool.monitor().acknowledged(connection.lane, number);
                     self.sessions.lock().note(outcome, connection.lane);
                 }
                 self.pool.release(connection);

@@ -67,7 +67,7 @@ pub use housekeeping::{Housekeeping, UsagePass};
 pub use inspect::{InactiveSlot, Inspected, ServerAddresses, inspect, server_addresses};
 pub use peek::peek_note;
 pub use schema::migrate;
-pub use settings::{ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
+pub use settings::{ConnectionString, Endpoint, Failover, PostgresSettings, Primary, Replication, ServerInstance};
 pub use test_commits::TestCommits;
 pub use tls::TlsSettings;
 pub use upkeep::{HeldSnapshot, Upkeep};

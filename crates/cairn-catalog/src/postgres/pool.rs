@@ -17,7 +17,6 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
-use super::failover::holds::CommitKind;
 use super::failover::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
 use super::failover::standbys::Standbys;
 use super::failover::{heartbeat, outage, probes};
@@ -347,7 +346,7 @@ impl Pool {
 
     /// Determines whether a commit happened, and prevents it from happening later (P2). Fencing its lane waits for a transaction
     /// that is still running, and is itself a synchronous commit. After that, the lane's last commit number is final.
-    pub(super) async fn resolve_commit(&self, lane: i64, number: i64, kind: CommitKind, until: Instant) -> Resolution {
+    pub(super) async fn resolve_commit(&self, lane: i64, number: i64, until: Instant) -> Resolution {
         // Unlike a new write, this also waits while Patroni is paused.
         while self.monitor.primary(false, until).await.is_ok()
             && let Ok(connection) = self.take(Access::Write, until).await
@@ -359,7 +358,7 @@ impl Pool {
                     self.release(connection);
                     return match row.get::<_, Option<i64>>(0) {
                         Some(committed) if committed >= number => {
-                            self.monitor.acknowledged(lane, number, kind);
+                            self.monitor.acknowledged(lane, number);
                             Resolution::Committed(row)
                         }
                         Some(_) => Resolution::NotCommitted,

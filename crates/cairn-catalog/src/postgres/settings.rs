@@ -8,9 +8,16 @@ use super::Witness;
 use super::failover::gate::Record;
 use super::failure::Failure;
 use super::tls::TlsSettings;
+use crate::CatalogError;
 
 /// The lease that a heartbeat grants, from when it was sent.
 pub(super) const LEASE_DURATION: Duration = Duration::from_secs(3);
+
+const NO_WITNESS: &str = "the promotion gate needs a witness, because an election could otherwise lose acknowledged writes. Set \
+    patroni.etcd or cloudnativepg.cluster. If someone else is responsible for PostgreSQL's failover, set postgresql.failover to \
+    external (docs/how-to/manual-setup.md#external-failover)";
+const NO_RECORD: &str = "the promotion gate has no record of approvals, so an election could lose acknowledged writes. \
+    `cairn status` says why (docs/operations/failover.md#the-record-is-missing)";
 
 /// What the server must do before it acknowledges a commit (P3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -20,6 +27,16 @@ pub enum Replication {
     Required,
     /// Only the server has the commit, so losing the server loses the catalog. For evaluations and for replicated disks.
     Waived,
+}
+
+/// Who keeps an election from losing acknowledged commits (P14).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Failover {
+    /// The promotion gate. The gateway takes no lease without a record of approvals.
+    #[default]
+    Gated,
+    /// Someone else, as the administrator has declared. The gateway still obeys a record that exists.
+    External,
 }
 
 /// The network location of a server.
@@ -83,8 +100,10 @@ pub struct PostgresSettings {
     pub lock_wait_max: Duration,
     /// The durability that an acknowledgement must guarantee.
     pub replication: Replication,
-    /// Confirms which server is the primary. With `None`, the administrator must ensure that a primary stops when its Patroni
-    /// dies (Patroni's watchdog). Otherwise the commits that it acknowledges after another server's promotion are lost (P4).
+    /// Whether the gateway needs the promotion gate. [`Replication::Waived`] implies [`Failover::External`].
+    pub failover: Failover,
+    /// Confirms which server is the primary. `None` needs external failover, and a primary that stops when its cluster manager
+    /// dies (a watchdog). Otherwise the commits that it acknowledges after another server's promotion are lost (P4).
     pub witness: Option<Arc<dyn Witness>>,
     /// The administrator's assurance that such a watchdog exists. With neither a watchdog nor a witness, orphaned chunks are
     /// never collected and no chunk is moved, because the data of a replaced primary's commits would look like garbage.
@@ -139,21 +158,36 @@ impl PostgresSettings {
             connect_wait_max: Duration::from_secs(3),
             lock_wait_max: Duration::from_secs(10),
             replication: Replication::Required,
+            failover: Failover::Gated,
             witness: None,
             has_watchdog: false,
         }
     }
 
+    /// Whether a lease needs a record of approvals (P14).
+    #[must_use]
+    pub fn needs_gate(&self) -> bool {
+        self.failover == Failover::Gated && self.replication == Replication::Required
+    }
+
+    /// Fails if the gate is needed, and no witness can show its record (P14).
+    pub fn check_failover(&self) -> Result<(), &'static str> {
+        if self.needs_gate() && self.witness.is_none() { Err(NO_WITNESS) } else { Ok(()) }
+    }
+
     /// Checks with the witness, if any, that the server's leader lock outlasts the lease of a heartbeat that is sent now (P4),
-    /// and that the record of approvals permits the server (P14). Returns that record, if it exists.
+    /// and that the record of approvals permits the server (P14). Returns that record, which only external failover can lack.
     pub(super) async fn check_witness(&self, primary: &Primary) -> Result<Option<Record<String>>, Failure> {
+        self.check_failover().map_err(|reason| Failure::Rejected(CatalogError::Refused(reason.to_owned())))?;
         let Some(witness) = &self.witness else { return Ok(None) };
         let unconfirmed = |reason| Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"));
         let confirmation = witness.leader_lease_remaining(primary.clone()).await.map_err(unconfirmed)?;
         if confirmation.remaining < LEASE_DURATION {
             return Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned()));
         }
-        let Some(approvals) = confirmation.approvals else { return Ok(None) };
+        let Some(approvals) = confirmation.approvals else {
+            return if self.needs_gate() { Err(Failure::Unreachable(NO_RECORD.to_owned())) } else { Ok(None) };
+        };
         approvals.check(primary).map_err(Failure::Unreachable)?;
         Ok(Some(approvals.record))
     }
@@ -191,6 +225,7 @@ impl std::fmt::Debug for PostgresSettings {
             .field("connections_max", &self.connections_max)
             .field("wait_max", &self.wait_max)
             .field("replication", &self.replication)
+            .field("failover", &self.failover)
             .field("has_witness", &self.witness.is_some())
             .finish_non_exhaustive()
     }

@@ -4,7 +4,6 @@ use std::net::Ipv4Addr;
 
 use cairn_types::failover::{FailoverRecord, Timeline};
 
-use crate::oracle::Election;
 use crate::repairs::Primary;
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::Name;
@@ -45,7 +44,6 @@ struct LiftedFence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Choice {
     winner: Name,
-    election: Election,
     /// Whether `targetPrimary` names the winner yet.
     is_target: bool,
 }
@@ -70,11 +68,8 @@ pub enum Step {
     /// Cairn's operator writes the fence, and deletes the pod.
     Fence,
     LiftFence,
-    /// CloudNativePG reads the positions of both other instances. One of them may have just restarted.
-    Elect {
-        winner: Name,
-        restarted: Option<Name>,
-    },
+    /// CloudNativePG reads the positions of both other instances.
+    Elect(Name),
     SetTarget,
     SwitchOverTo(Name),
     Promote,
@@ -149,9 +144,7 @@ impl Cluster {
         for winner in self.current.others().into_iter().filter(|winner| !state.is_mirror_image(*winner)) {
             let streams = state[winner].source == Some(self.current) && !state.has_diverged(winner, self.current);
             offer_if(may(Event::Switchover) && is_healthy && streams, Step::SwitchOverTo(winner));
-            offer_if(can_fail_over, Step::Elect { winner, restarted: None });
-            let restarted = self.current.others_but(Some(winner)).next();
-            offer_if(can_fail_over && scenario.allows(Event::StandbyRestart), Step::Elect { winner, restarted });
+            offer_if(can_fail_over, Step::Elect(winner));
         }
     }
 
@@ -178,36 +171,23 @@ impl Cluster {
                 let lifted = LiftedFence { votes: self.votes.take()?, successor: self.current };
                 self.lifted = scenario.allows(Event::Repair).then_some(lifted);
             }
-            Step::Elect { winner, restarted } => {
-                let election = self.elect(state, winner, restarted)?;
-                self.choose(state, Choice { winner, election, is_target: false });
+            Step::Elect(winner) => {
+                // A primary comes first, and then the highest position of any timeline. Either instance can win a tie.
+                let loser = state[self.current.others_but(Some(winner)).next()?];
+                require(!loser.is_primary && (state[winner].is_primary || state[winner].wal.end() >= loser.wal.end()))?;
+                self.choose(state, Choice { winner, is_target: false });
             }
             Step::SetTarget => self.choice.as_mut()?.is_target = true,
-            Step::SwitchOverTo(winner) => self.choose(state, Choice { winner, election: Election::Named, is_target: true }),
+            Step::SwitchOverTo(winner) => self.choose(state, Choice { winner, is_target: true }),
             Step::Promote => {
-                let Choice { winner, election, .. } = self.choice.take()?;
-                state.promote(winner, election);
+                let winner = self.choice.take()?.winner;
+                state.approve(scenario, winner)?;
+                state.promote(winner);
                 self.current = winner;
             }
             Step::Rewind(former) => state.rewind(former, self.current),
         }
         Some(self)
-    }
-
-    /// A primary comes first, and then the highest position of any timeline. Either instance can win a tie.
-    fn elect(&self, state: &ClusterState, winner: Name, restarted: Option<Name>) -> Option<Election> {
-        let loser = self.current.others_but(Some(winner)).next()?;
-        let is_behind = !state[winner].is_primary && state[winner].wal.end() < state[loser].wal.end();
-        require(!state[loser].is_primary && is_behind == restarted.is_some())?;
-        Some(if state[winner].is_primary {
-            Election::Resumed
-        } else if is_behind {
-            Election::Underreported
-        } else if self.has_fence() {
-            Election::Regular
-        } else {
-            Election::Unfenced { promised: state.oracle.promised() }
-        })
     }
 
     /// Cairn's operator removes the votes from a Cluster that is not healthy.

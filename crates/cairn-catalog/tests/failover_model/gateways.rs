@@ -1,10 +1,10 @@
 //! The gateways: leases, comparisons, writes and reads. The product's own functions make the decisions.
 
-use cairn_catalog::postgres::decisions::{self, History, Hold, LeaseDecision, Progress, ProvenHeartbeat, Receipt};
+use cairn_catalog::postgres::decisions::{self, History, LeaseDecision, Progress, ProvenHeartbeat};
 
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::{NAMES, Name};
-use crate::state::{Action, ClusterState, ManagerState, WRITES_MAX, require};
+use crate::state::{Action, ClusterState, ManagerState, require};
 use crate::wal::{Content, Position, Term, Write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -22,7 +22,6 @@ pub struct Gateway {
     last: Option<LastHeartbeat>,
     /// The write whose response it awaits under its lease.
     awaited: Option<Write>,
-    receipts: [bool; WRITES_MAX],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,13 +36,13 @@ pub enum Step {
     Acknowledge,
     ReadPrimary,
     ReadStandbys,
-    Restart,
 }
 
 pub fn offer(scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action>) {
     for (index, gateway) in state.gateways[..scenario.gateways].iter().enumerate() {
         let mut offer = |step| actions.push(Action::Gateway(index, step));
-        for primary in state.primaries().filter(|primary| state.leader() == Some(*primary) || !scenario.has(Rule::Witness)) {
+        let is_confirmed = |primary: &Name| state.leader() == Some(*primary) || !scenario.has(Rule::Witness);
+        for primary in state.primaries().filter(|primary| is_confirmed(primary) && state.is_permitted(scenario, *primary)) {
             for silent in primary.at_most_one_other() {
                 offer(Step::Heartbeat { primary, silent });
             }
@@ -59,9 +58,6 @@ pub fn offer(scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action
         }
         if scenario.allows(Event::Read) {
             offer(if gateway.lease.is_some() { Step::ReadPrimary } else { Step::ReadStandbys });
-        }
-        if scenario.allows(Event::GatewayRestart) && gateway.receipts.contains(&true) {
-            offer(Step::Restart);
         }
     }
 }
@@ -83,15 +79,10 @@ pub fn take(scenario: &Scenario, state: &mut ClusterState, index: usize, step: S
             let write = state.gateways[index].awaited.take()?;
             require(state[primary].wal.find(Content::Write(write))?.end <= state[primary].released)?;
             state.running[usize::from(write)] = None;
-            state.gateways[index].receipts[usize::from(write)] = true;
-            state.judge_acknowledgement(index, primary, write);
+            state.judge_acknowledgement(primary, write);
         }
         Step::ReadPrimary => state.judge_read(gateway.lease?),
         Step::ReadStandbys => state.judge_read(standby_reader(scenario, state, gateway.last?)?),
-        Step::Restart => {
-            state.gateways[index] = Gateway::default();
-            state.oracle.note_restart(index);
-        }
     }
     Some(())
 }
@@ -109,7 +100,8 @@ fn standby_reader(scenario: &Scenario, state: &ClusterState, last: LastHeartbeat
         ManagerState::Patroni(patroni) => patroni.excluded.is_none() && patroni.sync_leader == last.primary,
         ManagerState::CloudNativePg(cluster) => !cluster.has_fence(),
     };
-    let is_durable = (state.leader() == Some(last.primary) && will_consult_both) || !scenario.has(Rule::DurableRead);
+    let is_leader = state.leader() == Some(last.primary) && state.is_permitted(scenario, last.primary);
+    let is_durable = (is_leader && will_consult_both) || !scenario.has(Rule::DurableRead);
     let durable = if is_durable { decisions::at_risk(&progress, None) } else { None };
     let reader = standbys[decisions::reader(&progress, durable)?];
     let shows_heartbeat = state[reader].wal.has_row(last.term) && !last.had_diverged[reader as usize];
@@ -130,13 +122,12 @@ impl Heartbeat<'_> {
         let is_replaced = primary.others_but(silent).any(is_successor);
         // The connection's lane is the first commit on a new primary, and waits for a standby.
         let has_lane = state[primary].released > state[primary].wal.fork();
-        if !is_replaced && state.leader() == Some(primary) {
-            self.compare(state, has_lane);
-        }
-        let is_disqualified = is_replaced || state[primary].wal.is_held();
-        if !is_disqualified {
+        if !is_replaced {
             if !has_lane {
                 return;
+            }
+            if state.leader() == Some(primary) && scenario.has(Rule::Overtake) {
+                self.overtake(state);
             }
             self.write(state);
             if !self.is_proven(state) {
@@ -145,7 +136,7 @@ impl Heartbeat<'_> {
             state.note_comparison(primary, silent);
         }
         let has_lease = state.gateways[index].lease == Some(primary);
-        let mut heartbeat = ProvenHeartbeat { is_disqualified, has_lease, is_readmitted: false };
+        let mut heartbeat = ProvenHeartbeat { is_disqualified: is_replaced, has_lease, is_readmitted: false };
         if decisions::lease(heartbeat) == LeaseDecision::Readmit {
             heartbeat.is_readmitted = self.readmit(state);
         }
@@ -159,38 +150,18 @@ impl Heartbeat<'_> {
             let had_diverged = NAMES.map(|name| state.has_diverged(name, primary));
             state.gateways[index].last =
                 can_read.then_some(LastHeartbeat { primary, term: state[primary].wal.term(), had_diverged });
-            state.judge_lease(index, primary, silent);
         }
     }
 
-    /// P11 and P12.
-    fn compare(&self, state: &mut ClusterState, may_fill: bool) {
+    /// P11.
+    fn overtake(&self, state: &mut ClusterState) {
         let others: Vec<History> = self.primary.others_but(self.silent).map(|other| history(state, other)).collect();
-        let own: Vec<Receipt> = state.gateways[self.index].receipts().map(receipt).collect();
-        let mut on_primary = history(state, self.primary);
-        if !self.scenario.has(Rule::Hold) {
-            // Every loss then counts as accepted.
-            on_primary.holds.push(Hold { is_accepted: true, ..Hold::default() });
-        }
-        let comparison = decisions::compare(&on_primary, &others, 2, &own);
-        let wal = &mut state[self.primary].wal;
-        for name in NAMES {
-            let is_named = |holds: &[Hold]| holds.iter().any(|hold| hold.server == name.text());
-            if is_named(&comparison.holds) && !wal.has_hold(name) {
-                wal.append(Content::Hold(name));
-            } else if is_named(&comparison.void_holds) {
-                wal.append(Content::HoldRemoved(name));
-            }
-        }
-        if let Some(rival) = comparison.overtake
-            && may_fill
-            && self.scenario.has(Rule::Overtake)
-        {
-            wal.overtake(Position::try_from(rival).unwrap());
+        if let Some(rival) = decisions::compare(&history(state, self.primary), &others).overtake {
+            state[self.primary].wal.overtake(Position::try_from(rival).unwrap());
         }
     }
 
-    /// The SQL functions `beat` and `store_receipts`. A heartbeat has no record of its own, unless it breaks a tie.
+    /// The SQL function `beat`. A heartbeat has no record of its own, unless it breaks a tie.
     fn write(&self, state: &mut ClusterState) {
         let mut wal = state[self.primary].wal;
         if !wal.has_row(wal.term()) {
@@ -198,11 +169,6 @@ impl Heartbeat<'_> {
                 wal.overtake(wal.end());
             }
             wal.append(Content::Row);
-        }
-        for write in state.gateways[self.index].receipts() {
-            if self.scenario.has(Rule::StoreReceipts) && wal.find(Content::Receipt(write)).is_none() {
-                wal.append(Content::Receipt(write));
-            }
         }
         if state.servers.iter().any(|other| other.wal.end() == wal.end() && !other.wal.is_prefix_of(&wal)) {
             wal.append(Content::Filler);
@@ -245,41 +211,21 @@ impl Heartbeat<'_> {
     }
 }
 
-/// Each write has its own lane. Catalog time stands still, so no lane expires.
-fn receipt(write: Write) -> Receipt {
-    Receipt { lane: write.into(), number: 1, ..Receipt::default() }
-}
-
 fn history(state: &ClusterState, name: Name) -> History {
     let wal = &state[name].wal;
-    let mut history = History {
+    History {
         server: name.text().to_owned(),
-        timeline: wal.timeline.into(),
+        opened_ms: wal.find(Content::Row).map_or(0, |row| row.term.into()),
         position: wal.end().into(),
         replayed: (!state[name].is_primary).then_some(wal.end().into()),
-        ..History::default()
-    };
-    for record in wal.records() {
-        match record.content {
-            Content::Write(write) if state.shows(name, write) => history.lanes.extend([(write.into(), 1)]),
-            Content::Row => history.opened_ms = record.term.into(),
-            Content::Receipt(write) => history.receipts.push(receipt(write)),
-            Content::Hold(holder) => history.holds.push(Hold { server: holder.text().to_owned(), ..Hold::default() }),
-            Content::HoldRemoved(holder) => history.holds.retain(|hold| hold.server != holder.text()),
-            _ => {}
-        }
+        claimed: 0,
     }
-    history
 }
 
 impl Gateway {
     fn end_lease(&mut self) {
         self.lease = None;
         self.awaited = None;
-    }
-
-    pub fn receipts(self) -> impl Iterator<Item = Write> {
-        (0..WRITES_MAX as Write).filter(move |write| self.receipts[usize::from(*write)])
     }
 }
 

@@ -1,4 +1,4 @@
-//! A model of the PostgreSQL failover (P3 to P13), checked with Stateright. See docs/development/failover-model.md.
+//! A model of the PostgreSQL failover (P3 to P14), checked with Stateright. See docs/development/failover-model.md.
 
 mod cloudnativepg;
 mod gate;
@@ -8,21 +8,16 @@ mod patroni;
 #[path = "../../src/postgres/failover/cloudnativepg/rejoin/decisions.rs"]
 mod rejoin;
 mod repairs;
-mod risks;
 mod scenario;
 mod search;
 mod servers;
 mod state;
 mod wal;
 
-use self::oracle::{Branch, Cause, Exposure, Incident, Rival};
-use self::risks::Risk;
-use self::scenario::Event::{
-    self, CandidatePause, EarlyFailover, Failover, GatewayRestart, LaxManager, QuorumChange, Read, Repair, StandbyRestart,
-    Switchover,
-};
-use self::scenario::{ADDED_AFTER_0_5_0, Manager, Rule, Scenario};
-use self::search::{incidents, is_violation};
+use self::oracle::{Branch, Cause, Incident, Rival};
+use self::scenario::Event::{self, EarlyFailover, Failover, LaxManager, QuorumChange, Read, Repair, Switchover};
+use self::scenario::{Manager, Rule, Scenario};
+use self::search::{Condition, has_incident, incidents};
 
 fn patroni(events: &[Event]) -> Scenario {
     Scenario::new(Manager::Patroni, events)
@@ -33,22 +28,23 @@ fn cloudnativepg(events: &[Event]) -> Scenario {
 }
 
 // Stateright's conditions are function pointers, which cannot capture a value.
-macro_rules! loss {
-    ($cause:pat, $exposure:pat) => {
-        |_, state| incidents(state).any(|incident| matches!(incident, Incident::Loss { cause: $cause, exposure: $exposure }))
-    };
-}
-
-macro_rules! risk {
-    ($risk:ident) => {
-        |scenario, state| incidents(state).any(|incident| Risk::of(scenario, incident) == Some(Risk::$risk))
+macro_rules! incident {
+    ($pattern:pat) => {
+        |_, state| incidents(state).any(|incident| matches!(incident, $pattern))
     };
 }
 
 /// Verifies the scenario first, so that only the missing rule can cause the counterexample.
 fn assert_needed(rule: Rule, scenario: Scenario) {
     scenario.clone().verify();
-    scenario.without(&[rule]).find(is_violation);
+    scenario.without(&[rule]).find(has_incident);
+}
+
+/// The gate prevents the incident, and so does the rule by itself. Such a rule still protects a store under external failover.
+fn assert_backs_up_gate(rule: Rule, scenario: Scenario, incident: Condition) {
+    scenario.clone().without(&[rule]).verify();
+    scenario.clone().without(&[Rule::Gate]).rule_out(incident);
+    scenario.without(&[Rule::Gate, rule]).find(incident);
 }
 
 /// Exhaustive searches with the current rules.
@@ -57,12 +53,12 @@ mod safety {
 
     #[test]
     fn one_patroni_failover_loses_nothing() {
-        patroni(&[Failover, EarlyFailover, Read, GatewayRestart]).vacuum().two_gateways().verify_without_risks();
+        patroni(&[Failover, EarlyFailover, Read]).vacuum().two_gateways().verify();
     }
 
     #[test]
     fn one_fenced_failover_loses_nothing() {
-        cloudnativepg(&[EarlyFailover, Read, GatewayRestart, Repair]).vacuum().two_gateways().verify_without_risks();
+        cloudnativepg(&[EarlyFailover, Read, Repair]).vacuum().two_gateways().verify();
     }
 
     #[test]
@@ -72,12 +68,12 @@ mod safety {
 
     #[test]
     fn patroni_with_one_election() {
-        patroni(&[Failover, Switchover, Read, QuorumChange, StandbyRestart]).two_writes().verify();
+        patroni(&[Failover, Switchover, Read, QuorumChange]).two_writes().verify();
     }
 
     #[test]
     fn cloudnativepg_with_one_election() {
-        cloudnativepg(&[Failover, EarlyFailover, Switchover, Read, GatewayRestart, StandbyRestart, Repair]).vacuum().verify();
+        cloudnativepg(&[Failover, EarlyFailover, Switchover, Read, Repair]).vacuum().verify();
     }
 
     #[test]
@@ -93,18 +89,13 @@ mod safety {
     #[test]
     #[ignore = "suite: failover-model"]
     fn patroni_with_every_event() {
-        patroni(&[Failover, EarlyFailover, Switchover, Read, GatewayRestart, QuorumChange, CandidatePause, StandbyRestart])
-            .elections(2)
-            .verify();
+        patroni(&[Failover, EarlyFailover, Switchover, Read, QuorumChange]).elections(2).verify();
     }
 
     #[test]
     #[ignore = "suite: failover-model"]
     fn cloudnativepg_with_every_event() {
-        cloudnativepg(&[Failover, EarlyFailover, Switchover, Read, GatewayRestart, StandbyRestart, Repair])
-            .elections(2)
-            .vacuum()
-            .verify();
+        cloudnativepg(&[Failover, EarlyFailover, Switchover, Read, Repair]).elections(2).vacuum().verify();
     }
 
     #[test]
@@ -131,7 +122,7 @@ mod safety {
     #[ignore = "suite: failover-model"]
     fn reads_with_three_elections() {
         patroni(&[Failover, Read]).elections(3).verify();
-        cloudnativepg(&[Failover, Read, GatewayRestart, Repair]).elections(3).verify();
+        cloudnativepg(&[Failover, Read, Repair]).elections(3).verify();
     }
 
     #[test]
@@ -145,55 +136,6 @@ mod safety {
     fn cloudnativepg_with_three_elections() {
         cloudnativepg(&[Failover, Repair]).elections(3).vacuum().verify();
         cloudnativepg(&[Failover, EarlyFailover, Repair]).elections(3).verify();
-    }
-}
-
-/// The search finds the known losses of that release, while a gateway could have noticed them.
-mod release_0_5_0 {
-    use super::*;
-
-    #[test]
-    fn a_diverged_standby_acknowledges_a_write() {
-        cloudnativepg(&[Failover])
-            .elections(2)
-            .vacuum()
-            .without(ADDED_AFTER_0_5_0)
-            .find(loss!(Cause::FalseAcknowledgement(Rival { branch: Branch::Ancestor, .. }), Exposure::Avoidable));
-    }
-
-    #[test]
-    fn a_diverged_standby_wins_the_next_election() {
-        cloudnativepg(&[Failover])
-            .elections(2)
-            .vacuum()
-            .without(ADDED_AFTER_0_5_0)
-            .find(loss!(Cause::RivalWon(Rival { branch: Branch::Ancestor, was_compared: true }), Exposure::Avoidable));
-    }
-
-    #[test]
-    fn a_timeline_number_is_reused() {
-        patroni(&[Switchover])
-            .elections(3)
-            .vacuum()
-            .without(ADDED_AFTER_0_5_0)
-            .find(loss!(Cause::FalseAcknowledgement(Rival { branch: Branch::Twin, .. }), Exposure::Avoidable));
-    }
-
-    #[test]
-    fn an_election_without_a_fence_uses_outdated_positions() {
-        cloudnativepg(&[Failover]).without(ADDED_AFTER_0_5_0).find(loss!(Cause::UnfencedElection, Exposure::Avoidable));
-    }
-
-    #[test]
-    fn a_switchover_uses_outdated_positions() {
-        cloudnativepg(&[Switchover]).without(ADDED_AFTER_0_5_0).find(loss!(Cause::Switchover, Exposure::Avoidable));
-    }
-
-    #[test]
-    fn a_restarted_standby_reports_an_outdated_position() {
-        cloudnativepg(&[EarlyFailover, StandbyRestart])
-            .without(ADDED_AFTER_0_5_0)
-            .find(loss!(Cause::RestartedStandby, Exposure::Avoidable));
     }
 }
 
@@ -219,8 +161,8 @@ mod without {
 
     #[test]
     fn p6_a_durable_position() {
-        assert_needed(Rule::DurableRead, patroni(&[Failover, Read]));
-        assert_needed(Rule::DurableRead, cloudnativepg(&[EarlyFailover, Read]));
+        assert_backs_up_gate(Rule::DurableRead, patroni(&[Failover, Read]), has_incident);
+        assert_backs_up_gate(Rule::DurableRead, cloudnativepg(&[EarlyFailover, Read]), has_incident);
     }
 
     #[test]
@@ -250,96 +192,25 @@ mod without {
 
     #[test]
     fn p11_overtaking() {
-        assert_needed(Rule::Overtake, cloudnativepg(&[Failover]).elections(2).vacuum());
+        let incident: Condition = incident!(Incident::Loss(Cause::RivalWon(Rival { was_compared: true, .. })));
+        assert_backs_up_gate(Rule::Overtake, cloudnativepg(&[Failover]).elections(2).vacuum(), incident);
     }
 
     #[test]
-    fn p11_awaiting_the_history() {
-        assert_needed(Rule::AwaitHistory, patroni(&[Failover]).elections(2));
-    }
-
-    #[test]
-    fn p11_check_timeline() {
-        patroni(&[Failover]).elections(2).verify_without_risks();
-        patroni(&[Failover]).elections(2).without(&[Rule::CheckTimeline]).find(risk!(ResumedPrimary));
-    }
-
-    #[test]
-    fn p12() {
-        assert_needed(Rule::Hold, cloudnativepg(&[Switchover]));
-    }
-
-    #[test]
-    fn p12_stored_receipts() {
-        assert_needed(Rule::StoreReceipts, cloudnativepg(&[Switchover, GatewayRestart]));
+    fn p11_the_published_timeline() {
+        let incident: Condition = incident!(Incident::Loss(Cause::ResumedPrimary(Rival { branch: Branch::Ancestor, .. })));
+        assert_backs_up_gate(Rule::CheckTimeline, patroni(&[Failover]).elections(2), incident);
+        assert_backs_up_gate(Rule::AwaitHistory, patroni(&[Failover]).elections(2), incident);
     }
 
     #[test]
     fn p13() {
-        assert_needed(Rule::ProveDiscard, cloudnativepg(&[Switchover, Repair]).vacuum());
+        assert_backs_up_gate(Rule::ProveDiscard, cloudnativepg(&[Switchover, Repair]).vacuum(), incident!(Incident::Discard));
     }
 
     #[test]
-    fn pre_promote() {
-        assert_needed(Rule::PrePromote, patroni(&[Switchover]));
-    }
-}
-
-/// Each listed risk exists. When a change removes one, remove it from [`Risk`] and from the manual.
-mod reachable {
-    use super::*;
-
-    #[test]
-    fn unfenced_election() {
-        cloudnativepg(&[Failover]).find(risk!(UnfencedElection));
-    }
-
-    #[test]
-    fn switchover() {
-        cloudnativepg(&[Switchover]).find(risk!(Switchover));
-        patroni(&[Switchover]).find(risk!(Switchover));
-    }
-
-    #[test]
-    fn restarted_standby() {
-        cloudnativepg(&[EarlyFailover, StandbyRestart]).find(risk!(RestartedStandby));
-        patroni(&[Failover, StandbyRestart]).find(risk!(RestartedStandby));
-    }
-
-    #[test]
-    fn shrunk_quorum() {
-        patroni(&[Failover, QuorumChange]).find(risk!(ShrunkQuorum));
-    }
-
-    #[test]
-    fn paused_candidate() {
-        patroni(&[Failover, CandidatePause]).elections(2).find(risk!(PausedCandidate));
-    }
-
-    #[test]
-    fn not_overtaken() {
-        cloudnativepg(&[Failover]).elections(2).vacuum().find(risk!(NotOvertaken));
-    }
-
-    #[test]
-    fn resumed_primary() {
-        cloudnativepg(&[Failover]).elections(2).find(risk!(ResumedPrimary));
-    }
-
-    #[test]
-    fn abandoned_timeline() {
-        patroni(&[Failover]).elections(3).find(risk!(AbandonedTimeline));
-    }
-
-    #[test]
-    fn twin_acknowledges() {
-        patroni(&[Failover, Read]).elections(2).vacuum().find(risk!(TwinAcknowledges));
-    }
-
-    #[test]
-    fn each_way_past_a_hold() {
-        patroni(&[Switchover]).find(loss!(_, Exposure::Rewound));
-        cloudnativepg(&[Switchover]).find(loss!(_, Exposure::HolderSilent));
-        cloudnativepg(&[Switchover]).two_gateways().find(loss!(_, Exposure::NoReceipt));
+    fn p14() {
+        assert_needed(Rule::Gate, patroni(&[Switchover]));
+        assert_needed(Rule::Gate, cloudnativepg(&[Failover]));
     }
 }

@@ -6,26 +6,6 @@ use crate::servers::{NAMES, Name};
 use crate::state::{ClusterState, ManagerState, WRITES_MAX};
 use crate::wal::{Term, Write};
 
-/// The circumstances of an election.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Election {
-    Regular,
-    /// A switchover named the winner.
-    Named,
-    /// The winner was still running as a primary.
-    Resumed,
-    /// Patroni's quorum lacked this standby.
-    Without(Name),
-    /// Another member held Patroni's lock after the winner's comparison.
-    Delayed,
-    /// The loser reported less WAL than it had.
-    Underreported,
-    /// Leases were still possible when CloudNativePG read the positions. Clients knew of these writes then.
-    Unfenced {
-        promised: [bool; WRITES_MAX],
-    },
-}
-
 /// How a server's timeline relates to the history of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Branch {
@@ -51,35 +31,15 @@ pub enum Cause {
     /// No standby had the write, because a rival acknowledged it.
     FalseAcknowledgement(Rival),
     RivalWon(Rival),
-    Switchover,
     ResumedPrimary(Rival),
-    ShrunkQuorum,
-    PausedCandidate,
-    RestartedStandby,
-    /// The write came after CloudNativePG had read the positions.
-    UnfencedElection,
-    Unexplained,
-}
-
-/// How the loss of a write reached the clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Exposure {
-    /// The manager rewound the last copy.
-    Rewound,
-    /// A gateway took a lease while no server with the write responded to it.
-    HolderSilent,
-    /// The write was only read. Or another gateway acknowledged it, and no responding server has a later heartbeat of that one.
-    NoReceipt,
-    /// The standbys served a read, and neither had the write.
-    NotOnStandbys,
-    /// A gateway could have known.
-    Avoidable,
+    /// The election used outdated positions, or the cause is unknown.
+    Other,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Incident {
     /// A write that a client has seen exists nowhere, or a gateway serves reads without it.
-    Loss { cause: Cause, exposure: Exposure },
+    Loss(Cause),
     /// Cairn discarded a standby's copy of an acknowledged write, which the primary lacks.
     Discard,
 }
@@ -89,10 +49,6 @@ pub enum Incident {
 struct Promise {
     term: Term,
     is_acknowledged: bool,
-    /// The gateway that acknowledged it, until that gateway restarts.
-    gateway: Option<u8>,
-    /// The servers that have a later heartbeat of that gateway.
-    informed: [bool; 3],
     endangered_by: Option<Cause>,
     /// Its loss was reported. The search continues, for the other write and for the remaining copies.
     is_broken: bool,
@@ -118,12 +74,6 @@ impl Oracle {
         self.promises.iter().flatten().any(|promise| promise.is_acknowledged && promise.term == term)
     }
 
-    pub fn note_restart(&mut self, gateway: usize) {
-        for promise in self.promises.iter_mut().flatten() {
-            promise.gateway.take_if(|index| usize::from(*index) == gateway);
-        }
-    }
-
     fn intact(&self, write: Write) -> Option<Promise> {
         self.promises[usize::from(write)].filter(|promise| !promise.is_broken)
     }
@@ -134,12 +84,10 @@ impl Oracle {
         }
     }
 
-    fn report(&mut self, write: Write, exposure: Exposure) {
+    fn report(&mut self, write: Write) {
         let Some(promise) = self.intact(write) else { return };
-        self.incidents[usize::from(write)] =
-            Some(Incident::Loss { cause: promise.endangered_by.unwrap_or(Cause::Unexplained), exposure });
-        self.promises[usize::from(write)] =
-            Some(Promise { is_broken: true, informed: [false; 3], endangered_by: None, ..promise });
+        self.incidents[usize::from(write)] = Some(Incident::Loss(promise.endangered_by.unwrap_or(Cause::Other)));
+        self.promises[usize::from(write)] = Some(Promise { is_broken: true, endangered_by: None, ..promise });
     }
 }
 
@@ -166,23 +114,14 @@ impl ClusterState {
         let endangered_by = (self.holders(write).count() == 1).then(|| {
             let rival =
                 server.others().into_iter().filter(is_acknowledger).max_by_key(|other| self[*other].false_claim(&self[server]));
-            rival.map_or(Cause::Unexplained, |rival| Cause::FalseAcknowledgement(self.rival(rival, server)))
+            rival.map_or(Cause::Other, |rival| Cause::FalseAcknowledgement(self.rival(rival, server)))
         });
-        let promise = Promise {
-            term: wal.term(),
-            is_acknowledged: false,
-            gateway: None,
-            informed: [false; 3],
-            endangered_by,
-            is_broken: false,
-        };
+        let promise = Promise { term: wal.term(), is_acknowledged: false, endangered_by, is_broken: false };
         self.oracle.promises[usize::from(write)].get_or_insert(promise)
     }
 
-    pub fn judge_acknowledgement(&mut self, gateway: usize, primary: Name, write: Write) {
-        let promise = self.promise(primary, write);
-        promise.is_acknowledged = true;
-        promise.gateway = Some(gateway as u8);
+    pub fn judge_acknowledgement(&mut self, primary: Name, write: Write) {
+        self.promise(primary, write).is_acknowledged = true;
     }
 
     pub fn judge_read(&mut self, server: Name) {
@@ -190,8 +129,7 @@ impl ClusterState {
             if self.shows(server, write) {
                 self.promise(server, write);
             } else {
-                let is_replicated = self.holders(write).count() > 1;
-                self.oracle.report(write, if is_replicated { Exposure::Avoidable } else { Exposure::NotOnStandbys });
+                self.oracle.report(write);
             }
         }
     }
@@ -205,43 +143,20 @@ impl ClusterState {
         }
     }
 
-    pub fn judge_lease(&mut self, gateway: usize, primary: Name, silent: Option<Name>) {
-        for write in self.writes() {
-            let Some(promise) = self.oracle.intact(write) else { continue };
-            let is_own = promise.gateway == Some(gateway as u8);
-            if self[primary].wal.has(write) {
-                if is_own {
-                    let informed =
-                        NAMES.map(|name| promise.informed[name as usize] || self[primary].wal.is_prefix_of(&self[name].wal));
-                    self.oracle.promises[usize::from(write)] = Some(Promise { informed, ..promise });
-                }
-            } else if self.holders(write).all(|holder| Some(holder) == silent) {
-                self.oracle.report(write, Exposure::HolderSilent);
-            } else if !is_own && !primary.others_but(silent).any(|other| promise.informed[other as usize]) {
-                self.oracle.report(write, Exposure::NoReceipt);
-            }
-        }
-    }
-
-    /// Notes why the winner lacks a write. That is no incident yet, because a hold can still save the write.
-    pub fn judge_election(&mut self, winner: Name, election: Election) {
+    /// Notes why the winner lacks a write. That is no incident yet, because no gateway may ever use the winner.
+    pub fn judge_election(&mut self, winner: Name) {
         for write in self.writes() {
             let Some(promise) = self.oracle.intact(write) else { continue };
             if self[winner].wal.has(write) || promise.endangered_by.is_some() {
                 continue;
             }
             let rival = self.rival(winner, self.holders(write).next().expect("an intact write has a copy"));
-            let cause = match election {
-                Election::Named => Cause::Switchover,
-                Election::Resumed if self[winner].is_primary => Cause::ResumedPrimary(rival),
-                // It was rewound after CloudNativePG had chosen it, and the write came later still.
-                Election::Resumed => Cause::UnfencedElection,
-                Election::Delayed => Cause::PausedCandidate,
-                Election::Underreported => Cause::RestartedStandby,
-                Election::Without(excluded) if self[excluded].wal.has(write) => Cause::ShrunkQuorum,
-                Election::Unfenced { promised } if !promised[usize::from(write)] => Cause::UnfencedElection,
-                _ if self.holders(write).all(|holder| self.has_diverged(winner, holder)) => Cause::RivalWon(rival),
-                _ => Cause::Unexplained,
+            let cause = if self[winner].is_primary {
+                Cause::ResumedPrimary(rival)
+            } else if self.holders(write).all(|holder| self.has_diverged(winner, holder)) {
+                Cause::RivalWon(rival)
+            } else {
+                Cause::Other
             };
             self.oracle.endanger(write, Some(cause));
         }
@@ -255,7 +170,7 @@ impl ClusterState {
                 continue;
             }
             let Some(promise) = self.oracle.promises[usize::from(write)] else { continue };
-            self.oracle.report(write, Exposure::NoReceipt);
+            self.oracle.report(write);
             if promise.is_acknowledged {
                 self.oracle.incidents[usize::from(write)] = Some(Incident::Discard);
             }
@@ -267,32 +182,19 @@ impl ClusterState {
         for name in NAMES {
             self.oracle.compared[name as usize] &=
                 self[name].wal.end() == before[name].wal.end() && self[name].is_primary == before[name].is_primary;
-            if !before[name].wal.is_prefix_of(&self[name].wal) {
-                self.oracle.promises.iter_mut().flatten().for_each(|promise| promise.informed[name as usize] = false);
-            }
         }
         for write in self.writes() {
             if self.oracle.intact(write).is_none() {
                 continue;
             }
             let copies = self.holders(write).count();
-            if copies == 0 {
-                self.oracle.report(write, Exposure::Rewound);
-            } else if self.gateways.iter().filter_map(|gateway| gateway.lease).any(|primary| !self.shows(primary, write)) {
-                self.oracle.report(write, Exposure::Avoidable);
+            if copies == 0 || self.gateways.iter().filter_map(|gateway| gateway.lease).any(|primary| !self.shows(primary, write))
+            {
+                self.oracle.report(write);
             } else if copies > 1 && self.gateways.iter().any(|gateway| gateway.lease.is_some()) {
-                // The store is in service with a replicated write, so no earlier cause may excuse a later loss.
+                // The store is in service with a replicated write, so no earlier cause explains a later loss.
                 self.oracle.endanger(write, None);
             }
         }
-    }
-
-    /// Whether a server is held although it has every acknowledged write.
-    pub fn has_needless_hold(&self) -> bool {
-        let is_acknowledged =
-            |write: &Write| self.oracle.promises[usize::from(*write)].is_some_and(|promise| promise.is_acknowledged);
-        self.servers
-            .iter()
-            .any(|server| server.wal.is_held() && self.writes().filter(is_acknowledged).all(|write| server.wal.has(write)))
     }
 }

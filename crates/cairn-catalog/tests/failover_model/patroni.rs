@@ -1,6 +1,5 @@
 //! Patroni 4.1 in strict quorum mode, and the early release of its lock (P7).
 
-use crate::oracle::Election;
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::{NAMES, Name};
 use crate::state::{Action, ClusterState, require};
@@ -14,13 +13,6 @@ enum Votes {
     Confirmed,
 }
 
-/// A member that has decided to take the lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Candidate {
-    name: Name,
-    election: Election,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Patroni {
     pub lock: Option<Name>,
@@ -32,7 +24,8 @@ pub struct Patroni {
     history: [Option<Position>; 3],
     /// Whether the holder of the lock has written both keys.
     has_published: bool,
-    candidate: Option<Candidate>,
+    /// The member that has decided to take the lock.
+    candidate: Option<Name>,
     votes: Votes,
 }
 
@@ -50,12 +43,8 @@ pub enum Step {
         candidate: Name,
         silent: Option<Name>,
     },
-    /// The other standby has just restarted, and gives its vote because it reports too little.
-    RaceDuringRestart(Name),
-    /// The candidate takes the lock, runs `pre_promote` and promotes its server.
-    Promote {
-        silent: Option<Name>,
-    },
+    /// The candidate takes the lock, passes the gate and promotes its server.
+    Promote,
     /// A server that still runs as a primary takes the free lock.
     Resume(Name),
     Publish,
@@ -102,10 +91,9 @@ impl Patroni {
         }
         let Some(leader) = self.lock else {
             for candidate in NAMES.into_iter().filter(|name| !state[*name].is_primary && !state.is_mirror_image(*name)) {
-                let has_decided = self.candidate.is_some_and(|decided| decided.name == candidate);
-                offer_if(scenario.allows(Event::StandbyRestart), Step::RaceDuringRestart(candidate));
+                offer_if(self.candidate == Some(candidate), Step::Promote);
                 for silent in candidate.at_most_one_other() {
-                    offer_if(true, if has_decided { Step::Promote { silent } } else { Step::Race { candidate, silent } });
+                    offer_if(self.candidate != Some(candidate), Step::Race { candidate, silent });
                 }
             }
             return;
@@ -125,7 +113,8 @@ impl Patroni {
                 && (state[standby].wal.timeline >= self.timeline() || !scenario.has(Rule::CheckTimeline));
             offer_if(may(Event::Switchover) && self.has_published && is_eligible, Step::SwitchOverTo(standby));
             let is_on_another_timeline = state[standby].wal.timeline != state[leader].wal.timeline;
-            offer_if(is_on_another_timeline && state.has_diverged(standby, leader), Step::Rewind(standby));
+            let needs_rewind = is_on_another_timeline && state.has_diverged(standby, leader);
+            offer_if(needs_rewind && state.is_permitted(scenario, leader), Step::Rewind(standby));
         }
         for lost in leader.others() {
             let streams = |other: Name| state[other].source == self.lock && !state.has_diverged(other, leader);
@@ -143,40 +132,24 @@ impl Patroni {
             Step::SwitchOverTo(name) => {
                 state.restart_as_standby(self.lock?);
                 self.unlock(state);
-                self.candidate = Some(Candidate { name, election: Election::Named });
+                self.candidate = Some(name);
             }
             Step::Race { candidate, silent } => {
                 require(self.is_healthiest(scenario, state, candidate, silent))?;
-                let election = self.excluded.map_or(Election::Regular, Election::Without);
-                self.candidate = Some(Candidate { name: candidate, election });
+                self.candidate = Some(candidate);
             }
-            Step::RaceDuringRestart(name) => {
-                let other =
-                    name.others_but(Some(self.sync_leader)).find(|other| state[*other].wal.end() > state[name].wal.end())?;
-                let mut reported = *state;
-                reported[other].wal = state[name].wal;
-                require(self.is_healthiest(scenario, &reported, name, Some(self.sync_leader)))?;
-                self.candidate = Some(Candidate { name, election: Election::Underreported });
-            }
-            Step::Promote { silent } => {
-                let Candidate { name, election } = self.candidate.take()?;
-                let own = state[name].wal;
-                let is_overruled = name.others_but(silent).any(|other| {
-                    let is_peer = !state[other].is_primary && other != self.sync_leader;
-                    is_peer && state[other].wal.timeline >= own.timeline && state[other].wal.end() > own.end()
-                });
-                require(!is_overruled || !scenario.has(Rule::PrePromote))?;
-                // No risk excuses an election that a responding standby could have corrected.
-                state.promote(name, if is_overruled { Election::Regular } else { election });
+            Step::Promote => {
+                let name = self.candidate.take()?;
+                state.approve(scenario, name)?;
+                state.promote(name);
                 self.lock = Some(name);
                 self.excluded.take_if(|excluded| *excluded == name);
             }
             Step::Resume(primary) => {
-                state.promote(primary, Election::Resumed);
+                state.promote(primary);
                 self.lock = Some(primary);
                 self.excluded.take_if(|excluded| *excluded == primary);
-                let paused = if scenario.allows(Event::CandidatePause) { self.candidate } else { None };
-                self.candidate = paused.map(|candidate| Candidate { election: Election::Delayed, ..candidate });
+                self.candidate = None;
             }
             Step::Publish => {
                 self.sync_leader = self.lock?;

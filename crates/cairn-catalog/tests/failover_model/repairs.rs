@@ -74,7 +74,7 @@ pub fn take(scenario: &Scenario, state: &mut ClusterState, mut cluster: Cluster,
     let (Step::RecordCompletePrimary(views) | Step::Discard(_, views)) = step;
     let is_complete = rejoin::is_complete(succession(state, &cluster, primary, views));
     let Step::Discard(standby, _) = step else {
-        require(wal.has_row(primary.term) && !wal.is_held())?;
+        require(wal.has_row(primary.term))?;
         require(cluster.complete != Some(primary) && is_complete)?;
         cluster.complete = Some(primary);
         state.manager = ManagerState::CloudNativePg(cluster);
@@ -100,11 +100,8 @@ pub fn take(scenario: &Scenario, state: &mut ClusterState, mut cluster: Cluster,
         fault,
         stuck_s: rejoin::START_MAX_S,
         is_proven: is_proven || !scenario.has(Rule::ProveDiscard),
-        is_held: wal.is_held(),
-        awaits_review: state
-            .gateways
-            .iter()
-            .any(|gateway| gateway.lease.is_some() && gateway.receipts().any(|write| !wal.has(write))),
+        is_held: false,
+        awaits_review: false,
         has_other_copy: !state.is_quiescent() && name.others_but(Some(standby)).all(|other| state.has_caught_up(other, name)),
     });
     require(matches!(remedy, Remedy::Rewind | Remedy::Clone))?;

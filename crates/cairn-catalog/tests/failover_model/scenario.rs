@@ -35,28 +35,11 @@ pub enum Rule {
     CheckTimeline,
     /// P11: the first lease waits until Patroni has published the timeline.
     AwaitHistory,
-    /// Patroni's `pre_promote` script compares the standbys' positions.
-    PrePromote,
-    /// P12.
-    Hold,
-    /// P12: heartbeats store the receipts.
-    StoreReceipts,
     /// P13.
     ProveDiscard,
+    /// P14.
+    Gate,
 }
-
-/// Release 0.5.0 lacks these rules. It repairs no standby, so it needs no P13.
-pub const ADDED_AFTER_0_5_0: &[Rule] = &[
-    Rule::PlausibleClaim,
-    Rule::ReaderShowsHeartbeat,
-    Rule::LeaveFork,
-    Rule::Overtake,
-    Rule::CheckTimeline,
-    Rule::AwaitHistory,
-    Rule::PrePromote,
-    Rule::Hold,
-    Rule::StoreReceipts,
-];
 
 /// Something that can happen in a search, in any order and at any time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,16 +52,10 @@ pub enum Event {
     Switchover,
     /// A gateway reads from the standbys (P6), or reads a commit that was not acknowledged.
     Read,
-    /// A gateway loses its memory.
-    GatewayRestart,
     /// A new primary runs without synchronous standbys.
     LaxManager,
     /// Patroni removes a standby from the quorum, and adds it again.
     QuorumChange,
-    /// A Patroni candidate pauses after its comparison, while the old primary takes the lock and loses it again.
-    CandidatePause,
-    /// A standby reports its position before it has replayed its WAL.
-    StandbyRestart,
     /// Cairn rewinds or clones a standby under CloudNativePG (P13).
     Repair,
 }

@@ -1,9 +1,8 @@
-//! The properties, and the two kinds of search.
+//! The properties, and the kinds of search.
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Path, Property};
 
 use crate::oracle::Incident;
-use crate::risks::Risk;
 use crate::scenario::{Event, Scenario};
 use crate::servers::NAMES;
 use crate::state::{Action, ClusterState};
@@ -14,8 +13,8 @@ pub fn incidents(state: &ClusterState) -> impl Iterator<Item = Incident> {
     state.oracle.incidents.into_iter().flatten()
 }
 
-pub fn is_violation(scenario: &Scenario, state: &ClusterState) -> bool {
-    incidents(state).any(|incident| Risk::of(scenario, incident).is_none())
+pub fn has_incident(_: &Scenario, state: &ClusterState) -> bool {
+    incidents(state).next().is_some()
 }
 
 /// What the model must be able to do, because a model that does nothing is safe too.
@@ -35,21 +34,13 @@ fn progress(scenario: &Scenario) -> Vec<Property<Scenario>> {
     if scenario.allows(Event::Repair) {
         properties.push(Property::<Scenario>::sometimes("Cairn repairs a standby", |_, state| state.oracle.has_repaired));
     }
-    if scenario.allows(Event::Switchover) {
-        properties.push(Property::<Scenario>::sometimes("a primary is held", |_, state| {
-            state.servers.iter().any(|server| server.wal.is_held())
-        }));
-    }
     properties
 }
 
 impl Scenario {
     /// Visits every state within the bounds. Only a counterexample ends the search early.
     pub fn verify(mut self) {
-        self.properties.extend([
-            Property::<Self>::always("every incident is a listed risk", |scenario, state| !is_violation(scenario, state)),
-            Property::<Self>::always("only a real loss causes a hold", |_, state| !state.has_needless_hold()),
-        ]);
+        self.properties.push(Property::<Self>::always("there is no incident", |scenario, state| !has_incident(scenario, state)));
         self.properties.extend(progress(&self));
         let checker = self.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
         let mut discoveries = checker.discoveries();
@@ -63,10 +54,12 @@ impl Scenario {
         println!("visited all {} states", checker.unique_state_count());
     }
 
-    /// The same, and no risk excuses an incident.
-    pub fn verify_without_risks(mut self) {
-        self.properties.push(Property::<Self>::always("there is no incident", |_, state| incidents(state).next().is_none()));
-        self.verify();
+    /// Visits every state within the bounds, and fails if one meets the condition.
+    pub fn rule_out(mut self, condition: Condition) {
+        self.properties.push(Property::sometimes("goal", condition));
+        if let Some(path) = self.checker().spawn_bfs().join().discovery("goal") {
+            panic!("a state meets the condition\n{}", describe(path));
+        }
     }
 
     /// Searches until a state meets the condition, and prints the way there.

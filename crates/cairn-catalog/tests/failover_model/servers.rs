@@ -2,8 +2,9 @@
 
 use std::ops::{Index, IndexMut};
 
-use crate::oracle::Election;
-use crate::scenario::{Event, Scenario};
+use cairn_catalog::postgres::gate::{Decision, Observation, Record, WalReport, decide};
+
+use crate::scenario::{Event, Rule, Scenario};
 use crate::state::{Action, ClusterState, require};
 use crate::wal::{Position, SEGMENT, Wal, segment_start};
 
@@ -14,6 +15,7 @@ pub enum Name {
     C,
 }
 
+pub const SYSTEM: i64 = 1;
 pub const NAMES: [Name; 3] = [Name::A, Name::B, Name::C];
 
 impl Name {
@@ -56,6 +58,20 @@ impl Server {
         let is_primary = name == Name::A;
         let source = (!is_primary).then_some(Name::A);
         Self { wal: Wal::new(), is_primary, source, known_timeline: 1, released: is_primary.into() }
+    }
+
+    fn report(&self, server: Name) -> WalReport<Name> {
+        WalReport {
+            server,
+            incarnation: 0,
+            system: SYSTEM,
+            is_primary: self.is_primary,
+            is_waiting_for_wal: !self.is_primary,
+            received: None,
+            replayed: self.wal.end().into(),
+            timeline: self.wal.timeline.into(),
+            newest_timeline: self.known_timeline.into(),
+        }
     }
 
     /// The position that this diverged standby reports as flushed. `None` if the primary refuses its request for WAL.
@@ -154,9 +170,27 @@ impl ClusterState {
         Some(())
     }
 
+    /// P14.
+    pub fn is_permitted(&self, scenario: &Scenario, primary: Name) -> bool {
+        self.record.permits(SYSTEM, &primary, self[primary].wal.timeline.into()) || !scenario.has(Rule::Gate)
+    }
+
+    /// The gate decides in the step of the promotion. It relies on the manager's fence, whose rules the searches thus test.
+    pub fn approve(&mut self, scenario: &Scenario, winner: Name) -> Option<()> {
+        if scenario.has(Rule::Gate) {
+            let reports = NAMES.map(|name| self[name].report(name));
+            let observation = Observation { candidate: &winner, is_fenced: true, has_standing_permits: true, reports: &reports };
+            match decide(&self.record, &observation) {
+                Decision::Approve(record) => self.record = Record { previous: None, ..record },
+                decision => require(decision == Decision::Keep)?,
+            }
+        }
+        Some(())
+    }
+
     /// A winner that still runs as a primary continues its timeline.
-    pub fn promote(&mut self, winner: Name, election: Election) {
-        self.judge_election(winner, election);
+    pub fn promote(&mut self, winner: Name) {
+        self.judge_election(winner);
         if !self[winner].is_primary {
             self.term += 1;
             let term = self.term;

@@ -3,6 +3,7 @@
 //! No state says that a datacentre has failed. A component that hangs or is partitioned takes no steps, a manager can replace
 //! the primary at any time, and each query of the servers can miss one of them.
 
+use cairn_catalog::postgres::gate::{Approval, Permit, Record};
 use stateright::{Model, Property};
 
 use crate::cloudnativepg::{self, Cluster};
@@ -11,7 +12,7 @@ use crate::oracle::Oracle;
 use crate::patroni::{self, Patroni};
 use crate::repairs;
 use crate::scenario::{Counts, Manager, Scenario};
-use crate::servers::{self, NAMES, Name, Server};
+use crate::servers::{self, NAMES, Name, SYSTEM, Server};
 use crate::wal::Term;
 
 pub const WRITES_MAX: usize = 2;
@@ -27,6 +28,8 @@ pub struct ClusterState {
     pub servers: [Server; 3],
     pub gateways: [Gateway; 2],
     pub manager: ManagerState,
+    /// The record of approvals (P14). Its approved server has always been promoted.
+    pub record: Record<Name>,
     /// The primary on which each write's commit is still running. That primary does not show the write yet.
     pub running: [Option<Name>; WRITES_MAX],
     pub term: Term,
@@ -78,6 +81,14 @@ impl Model for Scenario {
             manager: match self.manager {
                 Manager::Patroni => ManagerState::Patroni(Patroni::new()),
                 Manager::CloudNativePg => ManagerState::CloudNativePg(Cluster::new()),
+            },
+            record: Record {
+                system: SYSTEM,
+                first_timeline: 1,
+                approved: Approval { server: Name::A, timeline: 1, permit: Permit::Standing },
+                previous: None,
+                excluded: [None; 2],
+                is_proved: true,
             },
             running: Default::default(),
             term: 0,

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use crate::servers::Name;
-
 /// A position in the WAL. A commit has a length of 1.
 pub type Position = u8;
 /// Counts the promotions. Unlike a timeline's number, it is never reused.
@@ -26,9 +24,6 @@ pub enum Content {
     /// The row that the first heartbeat of a timeline inserts.
     Row,
     Write(Write),
-    Receipt(Write),
-    Hold(Name),
-    HoldRemoved(Name),
     /// WAL on which no client depends.
     Filler,
 }
@@ -106,15 +101,6 @@ impl Wal {
         self.records().iter().any(|record| record.content == Content::Row && record.term == term)
     }
 
-    pub fn has_hold(&self, holder: Name) -> bool {
-        let end = |content| self.find(content).map(|record| record.end);
-        end(Content::Hold(holder)) > end(Content::HoldRemoved(holder))
-    }
-
-    pub fn is_held(&self) -> bool {
-        self.records().iter().any(|record| matches!(record.content, Content::Hold(holder) if self.has_hold(holder)))
-    }
-
     pub fn is_prefix_of(&self, other: &Self) -> bool {
         other.records().get(usize::from(self.count) - 1) == Some(&self.last())
     }
@@ -149,10 +135,7 @@ impl Hash for Wal {
                 Content::Timeline(number) => [0, number],
                 Content::Row => [1, 0],
                 Content::Write(write) => [2, write],
-                Content::Receipt(write) => [3, write],
-                Content::Hold(holder) => [4, holder as u8],
-                Content::HoldRemoved(holder) => [5, holder as u8],
-                Content::Filler => [6, 0],
+                Content::Filler => [3, 0],
             };
             hasher.write_u32(u32::from_le_bytes([kind, value, record.term, record.end]));
         }

@@ -1,11 +1,11 @@
-//! Successive failovers (P11), and an election whose winner lacks acknowledged changes (P12). The tests act as the cluster
-//! manager.
+//! Successive failovers (P11), and the hold of an earlier release (P12). The tests act as the cluster manager.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::WriteCondition;
-use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, Replication, inspect};
+use cairn_catalog::postgres::promote::{Assessment, Step};
+use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, Replication, inspect, migrate};
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
 
@@ -23,14 +23,18 @@ struct Trio {
     session: SessionId,
 }
 
-fn gateway_on(servers: &[&Server]) -> Arc<PostgresCatalog> {
+fn settings_for(servers: &[&Server]) -> PostgresSettings {
     let hosts: Vec<String> = servers.iter().map(|server| server.host()).collect();
-    gateway(PostgresSettings {
+    PostgresSettings {
         connection: ConnectionString::new(format!("host={} user=cairn dbname=postgres", hosts.join(","))),
         replication: Replication::Required,
         has_watchdog: true,
         ..servers[0].settings("catalog")
-    })
+    }
+}
+
+fn gateway_on(servers: &[&Server]) -> Arc<PostgresCatalog> {
+    gateway(settings_for(servers))
 }
 
 /// The position by which a cluster manager ranks a server.
@@ -87,24 +91,22 @@ impl Trio {
         self.old.crash();
     }
 
-    /// Promotes the winner although only the loser has the object `kept`. Returns a gateway that has put a hold on it.
-    async fn elect_wrongly(&self, receipts: Receipts) -> Arc<PostgresCatalog> {
+    /// Promotes the winner although only the loser has the object `kept`, and holds it as release 0.7.0 would.
+    async fn elect_wrongly(&self) -> Arc<PostgresCatalog> {
         let catalog = self.gateway();
         disconnect(&self.winner).await;
         self.write(&catalog, "kept").await.expect("a write");
-        until_true(&self.loser.connect().await, "SELECT EXISTS (SELECT FROM catalog.receipts)").await;
-        if receipts == Receipts::InMemory {
-            // As if the primary had been lost before the next heartbeat.
-            self.old.connect().await.batch_execute("DELETE FROM catalog.receipts").await.expect("no receipts");
-        }
         await_replay(&self.loser, &self.old).await;
         self.old.crash();
-        let catalog = (receipts == Receipts::InMemory).then_some(catalog);
         self.winner.promote();
-        let catalog = catalog.unwrap_or_else(|| self.gateway());
+        let hold = format!("SET synchronous_commit = local; INSERT INTO catalog.holds VALUES ('{}:5432', 1)", self.loser.host());
+        self.winner.connect().await.batch_execute(&hold).await.expect("a hold");
+        drop(catalog);
+        let catalog = self.gateway();
         self.assert_held(&catalog).await;
-        until_true(&self.winner.connect().await, "SELECT catalog.is_held()").await;
-        assert_unavailable(&inspect(&self.winner.settings("catalog")).await, &self.loser.host(), "doctor must name the holder");
+        let settings = self.winner.settings("catalog");
+        assert_unavailable(&inspect(&settings).await, &self.loser.host(), "doctor must name the holder");
+        assert_unavailable(&migrate(&settings).await, &self.loser.host(), "a gateway that starts must name the holder");
         catalog
     }
 
@@ -126,14 +128,6 @@ impl Trio {
     async fn objects(&self, catalog: &PostgresCatalog) -> Vec<String> {
         names(catalog, self.bucket).await.into_iter().collect()
     }
-}
-
-/// Where the gateway that checks an election finds the receipts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Receipts {
-    InMemory,
-    /// The gateway that acknowledged the change has stopped.
-    Stored,
 }
 
 /// P11. The gateway cannot reach the diverged standby, which connects during a lease.
@@ -168,7 +162,7 @@ async fn a_diverged_standby_acknowledges_nothing_under_a_lease() {
     }
 }
 
-/// P11, P12. The standby's higher position is no reason for a hold.
+/// P11.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn a_standby_that_diverged_by_several_segments_loses_the_next_election() {
@@ -225,9 +219,9 @@ async fn the_migration_leaves_the_segment_of_an_earlier_fork() {
 #[ignore = "suite: postgres"]
 async fn a_wrong_winner_is_held_until_the_server_with_the_changes_is_promoted() {
     let mut trio = Trio::start(MIB).await;
-    let catalog = trio.elect_wrongly(Receipts::InMemory).await;
+    let catalog = trio.elect_wrongly().await;
     trio.old.rebuild_from(&trio.winner);
-    // This gateway has no receipt, and cannot reach the loser.
+    // This gateway cannot reach the loser.
     trio.assert_held(&gateway_on(&[&trio.winner])).await;
     let client = trio.winner.connect().await;
     client
@@ -251,28 +245,20 @@ async fn a_wrong_winner_is_held_until_the_server_with_the_changes_is_promoted() 
 #[ignore = "suite: postgres"]
 async fn a_hold_outlasts_restarts_until_the_loss_is_accepted() {
     let mut trio = Trio::start(MIB).await;
-    let catalog = trio.elect_wrongly(Receipts::Stored).await;
+    let catalog = trio.elect_wrongly().await;
     trio.loser.crash();
     trio.old.rebuild_from(&trio.winner);
     tokio::time::sleep(Duration::from_secs(2)).await;
     trio.assert_held(&catalog).await;
 
     trio.loser.restart();
-    assert!(catalog.machine().accept_loss().await.expect("an accepted loss"));
+    let settings = settings_for(&[&trio.old, &trio.winner, &trio.loser]);
+    let assessment = Assessment::read(&settings).await.expect("the servers, without a witness");
+    let held = assessment.held.as_deref().expect("a held primary");
+    assert_eq!(assessment.step(assessment.server(held).expect("its name")), Ok(Step::EndHold));
+    assert_eq!(assessment.take(&settings, held, Step::EndHold).await, Ok(true));
     WAIT.until("a lease", async || catalog.machine().verified_primary().is_some()).await;
     trio.write(&catalog, "after").await.expect("a write");
     assert_eq!(trio.objects(&trio.gateway()).await, ["after"]);
     assert!(catalog.machine().has_unreviewed_loss().await.expect("the generations"));
-}
-
-/// P5, P12: the cluster manager has discarded the changes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "suite: postgres"]
-async fn a_hold_ends_with_a_review_when_its_server_follows_the_primary() {
-    let mut trio = Trio::start(MIB).await;
-    let catalog = trio.elect_wrongly(Receipts::Stored).await;
-    trio.loser.crash();
-    trio.loser.rebuild_from(&trio.winner);
-    let generations = catalog.machine().generations().await.expect("a lease");
-    assert!(generations.now > generations.reviewed, "{generations:?}");
 }

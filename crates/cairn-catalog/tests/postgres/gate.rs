@@ -1,15 +1,16 @@
 //! What a gateway does with the promotion gate's record (P14), and which promotions need a review (P5). The tests act as the
 //! cluster manager and as the gate's driver.
 
-use cairn_catalog::postgres::gate::{Approval, Permit, Record};
-use cairn_catalog::postgres::{Coverage, PostgresSettings, inspect};
+use std::time::Duration;
 
-use crate::common::{WAIT, gateway, open_session, until_true};
+use cairn_catalog::CatalogError;
+use cairn_catalog::postgres::gate::{Approval, Permit, Record};
+use cairn_catalog::postgres::{Coverage, Failover, PostgresSettings, inspect, migrate};
+
+use crate::common::{WAIT, assert_unavailable, gateway, open_session};
 use crate::elections::{follow, position};
 use crate::server::Server;
 use crate::standby_reads::{Cluster, assert_found, assert_waits};
-
-const RECEIPTS: &str = "SELECT coalesce(max(stored_ms), 0) FROM catalog.receipts";
 
 fn approval(server: &Server, timeline: i64) -> Approval<String> {
     Approval { server: server.host(), timeline, permit: Permit::Standing }
@@ -20,7 +21,8 @@ impl Cluster {
         let cluster = Self::start(2).await;
         let system = cluster.catalog.machine().verified_primary().expect("a primary").instance.system;
         let approved = approval(&cluster.primary, 1);
-        *cluster.manager.record() = Some(Record { system, first_timeline: 1, approved, previous: None, excluded: [None, None] });
+        *cluster.manager.record() =
+            Some(Record { system, first_timeline: 1, approved, previous: None, excluded: [None, None], is_proved: false });
         cluster.until_coverage(|coverage| *coverage == Coverage::Protected).await;
         cluster.heartbeats(4).await;
         cluster
@@ -56,6 +58,35 @@ impl Cluster {
     }
 }
 
+/// P5, P14. The standbys stream, and the witness confirms the primary.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn a_gateway_acknowledges_nothing_without_a_record() {
+    let mut cluster = Cluster::with_gate().await;
+    cluster.fail_over().await;
+    cluster.approve(|_| {}).await;
+    let lost = cluster.manager.record().take().expect("a record");
+    let settings = PostgresSettings { failover: Failover::Gated, wait_max: Duration::from_secs(3), ..cluster.settings.clone() };
+    cluster.catalog = gateway(settings.clone());
+    assert_unavailable(&migrate(&settings).await, "no record of approvals", "a gateway that starts must wait");
+    assert!(cluster.write("refused").await.is_err());
+    assert_eq!(cluster.catalog.machine().verified_primary(), None);
+    assert_eq!(cluster.catalog.machine().protection().blocked.expect("a block").reason, "no record");
+    let without_witness = migrate(&PostgresSettings { witness: None, ..settings }).await;
+    assert!(matches!(without_witness, Err(CatalogError::Refused(_))), "{without_witness:?}");
+
+    let excluded = [Some(cluster.primary.host()), None];
+    *cluster.manager.record() = Some(Record { first_timeline: 2, excluded, is_proved: true, ..lost });
+    WAIT.until("a write", async || cluster.write("second").await.is_ok()).await;
+    assert!(!cluster.awaits_review().await, "the exclusion of a first record is no override");
+
+    cluster.manager.record().take();
+    WAIT.until("the end of the lease", async || cluster.catalog.machine().verified_primary().is_none()).await;
+    cluster.catalog = gateway(cluster.settings.clone());
+    cluster.write("third").await.expect("a write under external failover");
+    cluster.until_coverage(|coverage| matches!(coverage, Coverage::External(_))).await;
+}
+
 /// P6, P14.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
@@ -75,18 +106,11 @@ async fn a_promoted_server_serves_nothing_until_it_is_approved() {
     assert!(!cluster.awaits_review().await);
 }
 
-/// P5, P12. No gateway knows the commits of the old primary.
+/// P5. No gateway knows the commits of the old primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
-async fn an_approved_promotion_needs_neither_receipts_nor_a_review() {
+async fn an_approved_promotion_needs_no_review() {
     let mut cluster = Cluster::with_gate().await;
-    let observer = cluster.primary.connect().await;
-    let stored = async || observer.query_one(RECEIPTS, &[]).await.expect("a time").get::<_, i64>(0);
-    let before = stored().await;
-    cluster.write("second").await.expect("a write");
-    cluster.heartbeats(4).await;
-    assert_eq!(stored().await, before);
-
     cluster.fail_over().await;
     cluster.catalog = gateway(cluster.settings.clone());
     cluster.approve(|_| {}).await;
@@ -101,20 +125,15 @@ async fn an_approved_promotion_needs_neither_receipts_nor_a_review() {
     assert!(cluster.awaits_review().await, "no approval ends the review of a restore");
 }
 
-/// P5, P12, P14. A gateway without a witness ignores the record, as those of earlier releases do.
+/// P5, P14. A gateway without a witness ignores the record, as those of earlier releases do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
-async fn a_gateway_that_ignores_the_gate_keeps_receipts_and_reviews() {
+async fn a_gateway_that_ignores_the_gate_keeps_reviews() {
     let mut cluster = Cluster::with_gate().await;
     assert!(!inspect(&cluster.settings).await.expect("a primary").has_ungated_sessions);
     open_session(&gateway(PostgresSettings { witness: None, ..cluster.settings.clone() })).await;
     cluster.until_coverage(|coverage| matches!(coverage, Coverage::Unprotected(_))).await;
     assert!(inspect(&cluster.settings).await.expect("a primary").has_ungated_sessions);
-    let observer = cluster.primary.connect().await;
-    let before: i64 = observer.query_one(RECEIPTS, &[]).await.expect("a time").get(0);
-    cluster.heartbeats(4).await;
-    cluster.write("second").await.expect("a write");
-    until_true(&observer, &format!("SELECT ({RECEIPTS}) > {before}")).await;
 
     cluster.fail_over().await;
     cluster.catalog = gateway(cluster.settings.clone());

@@ -139,6 +139,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let connection = ConnectionString::new(format!("host={} port={port} user=cairn dbname=postgres", hosts.join(",")));
     let settings = PostgresSettings {
         witness: Some(witness.clone()),
+        failover: cairn_catalog::postgres::Failover::External,
         wait_max: Duration::from_secs(120),
         ..PostgresSettings::new(connection)
     };

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication, migrate};
+use cairn_catalog::postgres::{ConnectionString, Failover, PostgresSettings, Replication, migrate};
 use cairn_testkit::polling::Wait;
 
 const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(100));
@@ -337,6 +337,7 @@ impl Server {
         PostgresSettings {
             schema: schema.to_owned(),
             replication: Replication::Waived,
+            failover: Failover::External,
             wait_max: Duration::from_secs(60),
             ..PostgresSettings::new(self.connection())
         }

@@ -78,7 +78,7 @@ impl Job for Attestation {
         Box::pin(async {
             let machine = self.catalog.machine();
             let primary = machine.verified_primary().map(|primary| primary.instance);
-            if primary.is_none() || matches!(machine.protection().coverage, Coverage::Unsupported(_)) {
+            if primary.is_none() || matches!(machine.protection().coverage, Coverage::External(_)) {
                 return Ok(false);
             }
             // Until the attestation is done, `LAST_SERVED` must not change, because it shows how long the outage was.

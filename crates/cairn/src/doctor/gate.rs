@@ -56,9 +56,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_database_that_can_have_the_gate_changes_the_exit_status() {
+    fn external_failover_does_not_change_the_exit_status() {
         let approved = Approval { server: "a".to_owned(), timeline: 2, permit: Permit::Standing };
-        let record = Record { system: 1, first_timeline: 1, approved, previous: None, excluded: [None, None] };
+        let record = Record { system: 1, first_timeline: 1, approved, previous: None, excluded: [None, None], is_proved: false };
         let on = |blocked| GateState::On { record: record.clone(), blocked };
         let blocked = Blocked { waits_for: vec!["a".to_owned()], reason: "a is\nsilent".to_owned() };
         let overridden = Record { excluded: [None, Some("c".to_owned())], ..record.clone() };
@@ -68,12 +68,14 @@ mod tests {
             (on(None), None, Warning, "is unknown"),
             (on(Some(blocked)), None, Problem, "a is silent. The store waits for a."),
             (GateState::On { record: overridden, blocked: None }, Some(false), Warning, "copy the primary to c."),
-            (GateState::Off("why".to_owned()), Some(false), Warning, "does not protect the catalog: why."),
+            (GateState::Incomplete("why".to_owned()), Some(false), Warning, "does not protect the catalog: why."),
+            (GateState::Off("why".to_owned()), None, Problem, "has a record of approvals: why."),
             (GateState::Unsupported("why".to_owned()), Some(true), Good, "has no promotion gate: why."),
         ] {
+            let names_a_server = matches!(state, GateState::On { blocked: Some(_), .. });
             let finding = finding(&gate_view(Protection::of(state, has_ungated_sessions)), Some(1));
             assert!(finding.level == level && finding.found.contains(text), "{finding:?}");
-            assert_eq!(finding.found.contains("promote --database 1`"), level == Problem);
+            assert_eq!(finding.found.contains("promote --database 1`"), names_a_server);
         }
     }
 }

@@ -79,7 +79,7 @@ pub(super) async fn note_break(
     record: &Record<String>,
 ) -> Result<(), Failure> {
     let first_timeline = record.first_timeline;
-    let is_override = excludes_any(record);
+    let is_override = record.is_overridden();
     let system = connection.server.instance.system;
     let lock = crate::postgres::locks::new_session(settings);
     if connection.client().execute(NOTE_BREAK, &[&system, &first_timeline, &lock, &is_override]).await? > 0 {

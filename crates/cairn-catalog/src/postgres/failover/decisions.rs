@@ -1,10 +1,5 @@
 //! A gateway's decisions in a failover, as pure functions. The model in `tests/failover_model` calls them too.
 
-use std::collections::BTreeMap;
-
-use super::holds::rules::find_holds;
-pub use super::holds::rules::{Hold, Receipt};
-
 /// A position in the WAL, in bytes.
 pub type Lsn = i64;
 
@@ -86,8 +81,6 @@ pub fn reader(standbys: &[Progress], durable: Option<Lsn>) -> Option<usize> {
 pub struct History {
     /// The server's address.
     pub server: String,
-    /// The latest timeline that it writes, receives or has a heartbeat of.
-    pub timeline: i64,
     /// The catalog time of the first heartbeat on its last timeline that has a heartbeat. This time tells two histories apart,
     /// even if they use the same timeline number.
     pub opened_ms: i64,
@@ -97,41 +90,20 @@ pub struct History {
     pub position: Lsn,
     /// The highest position that one of its standbys claims to have.
     pub claimed: Lsn,
-    /// It may have commits that it does not show, because it has not replayed all its WAL or its query has failed.
-    pub is_incomplete: bool,
-    /// Its catalog time.
-    pub time_ms: i64,
-    /// Its store format. The lanes of earlier formats were deleted (U2).
-    pub format: i32,
-    /// The number of the last commit of each lane.
-    pub lanes: BTreeMap<i64, i64>,
-    /// The receipts that heartbeats have stored.
-    pub receipts: Vec<Receipt>,
-    /// The holds, which standbys get from their primary.
-    pub holds: Vec<Hold>,
 }
 
 /// What follows from a comparison of the primary with the other servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// The holds that the primary has, or must get. While there is one, no gateway uses the primary.
-    pub holds: Vec<Hold>,
-    /// The holds that protect nothing any more, because their server now follows the primary.
-    pub void_holds: Vec<Hold>,
     /// The position whose segment the primary must leave, unless it has done so.
     pub overtake: Option<Lsn>,
     /// The servers that are further ahead than [`OVERTAKE_MAX`].
     pub too_far_ahead: Vec<String>,
 }
 
-/// Compares a primary with the `others` that have responded (P11, P12). `listed` counts all other servers, including the silent
-/// ones, and `own` are the receipts in the gateway's memory. The primary must have been queried last, so that it shows
+/// Compares a primary with the `others` that have responded (P11). The primary must have been queried last, so that it shows
 /// everything that its own standbys show.
-pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Receipt]) -> Comparison {
-    let mut comparison = find_holds(primary, others, listed, own);
-    if !comparison.holds.is_empty() {
-        return comparison;
-    }
+pub fn compare(primary: &History, others: &[History]) -> Comparison {
     let reach = primary.position + 1..=primary.position + OVERTAKE_MAX;
     let positions = others.iter().map(|other| other.position).chain([primary.claimed]);
     let ahead = positions.filter(|position| reach.contains(position));
@@ -139,10 +111,8 @@ pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Rece
     // position. The primary must therefore leave that position's segment, even if the standby is behind.
     let foreign = others.iter().filter(|other| other.opened_ms != primary.opened_ms).filter_map(|other| other.replayed);
     let behind = foreign.filter(|replayed| *replayed <= primary.position);
-    comparison.overtake = ahead.chain(behind).max();
     let out_of_reach = others.iter().filter(|other| other.position > *reach.end());
-    comparison.too_far_ahead = out_of_reach.map(|other| other.server.clone()).collect();
-    comparison
+    Comparison { overtake: ahead.chain(behind).max(), too_far_ahead: out_of_reach.map(|other| other.server.clone()).collect() }
 }
 
 #[cfg(test)]

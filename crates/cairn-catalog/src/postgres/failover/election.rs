@@ -1,13 +1,13 @@
 //! Checks the result of an election, by comparing the primary with the other servers (ADR 79).
 //!
-//! The primary overtakes a server that is only ahead (P11). Without the promotion gate, it is held if a server has acknowledged
-//! changes that it lacks (P12). A comparison is due for each new primary, and whenever a server appears or stops following.
+//! The primary overtakes a server that is ahead (P11), unless an earlier release has held it (P12). A comparison is due for each
+//! new primary, and whenever a server appears or stops following.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_postgres::Client;
 
@@ -131,10 +131,9 @@ impl Comparisons {
         others
     }
 
-    pub(super) fn record(&mut self, primary: &Primary, comparison: &Comparison) {
-        let holders: Vec<String> = comparison.holds.iter().map(|hold| hold.server.clone()).collect();
+    pub(super) fn record(&mut self, primary: &Primary, holders: Vec<String>, comparison: &Comparison) {
         if !holders.is_empty() && holders != self.divergence.holders {
-            tracing::error!(primary = %primary.endpoint, ?holders, "{HELD}; see docs/operations/failover.md");
+            tracing::error!(primary = %primary.endpoint, "{}", holds::advice(&holders));
         }
         let too_far_ahead = comparison.too_far_ahead.clone();
         if !too_far_ahead.is_empty() && too_far_ahead != self.divergence.too_far_ahead {
@@ -172,33 +171,25 @@ pub(super) async fn check(
     let _ = timeout_at(first_probes_until, poll_until(are_all_probed)).await;
     let Some(scope) = monitor.comparisons.lock().due(primary) else { return Ok(()) };
 
-    let has_receipts = timeout(LEASE_DURATION, holds::apply_to(monitor, client)).await.map_err(timed_out)??;
-    let own = if has_receipts { monitor.receipts.lock().all() } else { Vec::new() };
-    let listed = monitor.servers.lock().outcomes().count().saturating_sub(1);
     let links = monitor.comparisons.lock().others(primary);
-    let (others, have_all_responded) = read_histories(links, has_receipts).await;
-    let on_primary =
-        timeout(LEASE_DURATION, history::read(client, primary.endpoint.to_string(), has_receipts)).await.map_err(timed_out)??;
-    let mut comparison = decisions::compare(&on_primary, &others, listed, &own);
+    let (others, have_all_responded) = read_histories(links).await;
+    let read = try_join(history::read(client, primary.endpoint.to_string()), holds::holders(client));
+    let (on_primary, holders) = timeout(LEASE_DURATION, read).await.map_err(timed_out)??;
+    let comparison = decisions::compare(&on_primary, &others);
 
-    if comparison != Comparison::default() {
-        // Confirm the primary again before acting. If it has been replaced, it lacks its successor's changes, and must not
-        // overtake the successor.
+    let is_held = !holders.is_empty();
+    if is_held || comparison != Comparison::default() {
+        // Confirm the primary again before acting. If it has been replaced, it must not overtake its successor.
         monitor.admit(settings, primary).await?;
     }
-    monitor.comparisons.lock().record(primary, &comparison);
-    let is_held = !comparison.holds.is_empty();
     if is_held {
+        monitor.comparisons.lock().record(primary, holders, &Comparison::default());
         monitor.revoke(primary.instance);
-    }
-    if filler != Filler::Allowed {
-        comparison.overtake = None;
-    }
-    // Only the holds that the primary does not have yet must be stored.
-    comparison.holds.retain(|hold| !on_primary.holds.contains(hold));
-    timeout(LEASE_DURATION, apply(settings, primary, &comparison)).await.map_err(timed_out)??;
-    if is_held {
         return Err(Failure::Unreachable(HELD.to_owned()));
+    }
+    monitor.comparisons.lock().record(primary, holders, &comparison);
+    if let (Some(position), Filler::Allowed) = (comparison.overtake, filler) {
+        timeout(LEASE_DURATION, overtake(settings, primary, position)).await.map_err(timed_out)??;
     }
     // The servers can change while the first commit waits for a standby, so a comparison before that commit, which has
     // `Filler::Deferred`, must be repeated.
@@ -209,47 +200,26 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Returns each server's history, and whether all have responded. One that has not gets an incomplete history.
-async fn read_histories(links: BTreeMap<String, Link>, has_receipts: bool) -> (Vec<History>, bool) {
-    let reads: Vec<_> = links
-        .iter()
-        .map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone(), has_receipts)))
-        .collect();
-    let responses = join_all(reads).await;
-    let have_all_responded = responses.iter().all(|response| matches!(response, Ok(Ok(_))));
-    let mut others = Vec::new();
-    for (server, response) in links.into_keys().zip(responses) {
-        others.push(match response {
-            Ok(Ok(history)) => history,
-            Ok(Err(_)) | Err(_) => History { server, is_incomplete: true, ..History::default() },
-        });
-    }
+/// Returns the history of each server that responds, and whether all have responded.
+async fn read_histories(links: BTreeMap<String, Link>) -> (Vec<History>, bool) {
+    let reads: Vec<_> =
+        links.iter().map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone()))).collect();
+    let others: Vec<History> = join_all(reads).await.into_iter().flatten().flatten().collect();
+    let have_all_responded = others.len() == links.len();
     (others, have_all_responded)
 }
 
-pub(super) fn timed_out(_: tokio::time::error::Elapsed) -> Failure {
+fn timed_out(_: tokio::time::error::Elapsed) -> Failure {
     Failure::Unreachable("the comparison of the primary with the other servers timed out".to_owned())
 }
 
-async fn apply(settings: &PostgresSettings, primary: &Primary, comparison: &Comparison) -> Result<(), Failure> {
-    if comparison.holds.is_empty() && comparison.void_holds.is_empty() && comparison.overtake.is_none() {
-        return Ok(());
-    }
-    let connection = connect(settings, primary).await?;
-    let client = connection.client();
-    holds::store(settings, client, comparison).await?;
-    if let Some(position) = comparison.overtake {
-        client.execute(OVERTAKE, &[&position]).await?;
-        tracing::info!(position, "the PostgreSQL primary is ahead of a server that has not followed its timeline");
-    }
-    Ok(())
-}
-
-/// A connection whose commits wait for no standby, because a held primary may have none.
-pub(super) async fn connect(settings: &PostgresSettings, primary: &Primary) -> Result<RawConnection, Failure> {
+async fn overtake(settings: &PostgresSettings, primary: &Primary, position: Lsn) -> Result<(), Failure> {
     let connection = RawConnection::open_instance(settings, target_for(settings, &primary.endpoint)?, primary.instance).await?;
+    // The primary may have no standby that follows it.
     connection.client().batch_execute("SET synchronous_commit = local").await?;
-    Ok(connection)
+    connection.client().execute(OVERTAKE, &[&position]).await?;
+    tracing::info!(position, "the PostgreSQL primary is ahead of a server that has not followed its timeline");
+    Ok(())
 }
 
 /// Runs the comparisons that become due during a lease, so that they delay no heartbeat.

@@ -5,16 +5,19 @@
 //! `tests/failover_model/gate` follows too:
 //!
 //! 1. It reads the record and the fence from the witness.
-//! 2. It queries the servers, in any order, and calls [`decide`], or [`decide_override`] for an administrator.
+//! 2. It queries the servers, in any order, and calls [`decide`]. Without a record it calls [`decide_first`], and for an
+//!    administrator [`decide_override`].
 //! 3. It writes the result with a compare-and-swap, which fails if the record or the fence has changed since step 1.
 //!
 //! `Name` is the cluster manager's name for a server.
 
 mod contest;
+mod first;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::contest::Contest;
+pub use self::first::{Census, Obstacle, decide_first};
 use super::decisions::Lsn;
 
 /// Identifies one run of the process that promotes a server. A promotion that has not happened yet ends with that run.
@@ -33,6 +36,9 @@ pub enum Permit {
 }
 
 impl Permit {
+    /// The permit of a server that only stands in for the unknown primary of a first record's timeline.
+    const NEVER: Self = Self::Only(-1);
+
     /// Whether the permit is for another incarnation than the one that has reported, which therefore cannot use it.
     fn excludes<Name>(self, report: &WalReport<Name>) -> bool {
         matches!(self, Self::Only(incarnation) if incarnation != report.incarnation)
@@ -61,8 +67,12 @@ pub struct Record<Name> {
     pub approved: Approval<Name>,
     /// The approval that a withdrawal restores.
     pub previous: Option<Approval<Name>>,
-    /// The servers that have had no new copy since an override. Their timeline numbers can belong to another history.
+    /// The servers whose timeline numbers can belong to another history.
     pub excluded: [Option<Name>; 2],
+    /// [`decide_first`] began the chain of approvals, so its exclusions mean no loss. Release 0.7.0 drops the field, and they then
+    /// count as an override's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_proved: bool,
 }
 
 impl<Name: PartialEq> Record<Name> {
@@ -76,7 +86,13 @@ impl<Name: PartialEq> Record<Name> {
         self.excluded.iter().flatten().any(|excluded| excluded == server)
     }
 
+    /// Whether a server awaits a new copy after an override.
+    pub fn is_overridden(&self) -> bool {
+        !self.is_proved && self.excluded.iter().any(Option::is_some)
+    }
+
     /// Ends a server's exclusion. The caller has replaced all its data with a copy of a primary that this record permits.
+    /// Unless the record is overridden, the caller must also know that no other server has followed the old data.
     pub fn readmit(&mut self, server: &Name) {
         for excluded in &mut self.excluded {
             excluded.take_if(|excluded| excluded == server);
@@ -84,15 +100,15 @@ impl<Name: PartialEq> Record<Name> {
     }
 
     /// The record without the approval in force, if there is a previous one.
-    fn withdrawn(&self) -> Option<Self>
+    pub fn withdrawn(&self) -> Option<Self>
     where
         Name: Clone,
     {
         Some(Self { approved: self.previous.clone()?, previous: None, ..self.clone() })
     }
 
-    /// If both other servers are excluded, neither can have been approved since the override. The approved server then needs no
-    /// proof.
+    /// If both other servers are excluded, neither can have been approved since their exclusion. The approved server then needs
+    /// no proof.
     fn excludes_both_others(&self) -> bool {
         self.excluded.iter().all(Option::is_some)
     }
@@ -261,6 +277,7 @@ pub fn decide_override<Name: Clone + PartialEq>(observation: &Observation<'_, Na
         approved: Approval { server: candidate.server.clone(), timeline, permit: observation.permit(candidate) },
         previous: None,
         excluded: others.map(Some),
+        is_proved: false,
     })
 }
 
@@ -281,16 +298,26 @@ fn approve<Name: Clone + PartialEq>(
         timeline: record.approved.timeline + 1,
         permit: observation.permit(candidate),
     };
-    let approval = Decision::Approve(Record { approved, previous: Some(record.approved.clone()), ..record.clone() });
+    let mut next = Record { approved, previous: Some(record.approved.clone()), ..record.clone() };
     if record.excludes_both_others() {
-        return approval;
+        return Decision::Approve(next);
     }
     // A promotion replays all local WAL, so the candidate's own position need not be final.
     let own = (record.approved.timeline, candidate.wal_end());
     let mut refusal = Refusal::NoSecondServer;
     for other in observation.reports.iter().filter(|other| other.server != candidate.server) {
         match other.upper_bound() {
-            Some(bound) if bound <= own => return approval,
+            Some(bound) if bound <= own => {
+                // A server that the first record excludes can have forked from this timeline, with the number that the candidate
+                // will get. The second server could follow either of them, so it must show that it has followed the candidate.
+                if record.is_proved
+                    && let [Some(_), free @ None] | [free @ None, Some(_)] = &mut next.excluded
+                {
+                    *free = Some(other.server.clone());
+                    next.previous = None;
+                }
+                return Decision::Approve(next);
+            }
             Some(_) => refusal = Refusal::Behind(other.server.clone()),
             None => {}
         }
@@ -314,7 +341,7 @@ fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observ
         return Decision::Refuse(Refusal::Silent(approved.server.clone()));
     };
     // A promotion deletes `standby.signal` first. After a crash at that point, the server can continue the old timeline.
-    if report.is_primary && report.server != withdrawn.approved.server {
+    if report.is_primary && (report.server != withdrawn.approved.server || withdrawn.approved.permit == Permit::NEVER) {
         return Decision::Refuse(Refusal::Unapproved(report.server.clone()));
     }
     if approved.permit.excludes(report) {

@@ -7,6 +7,7 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use cairn_jobs::{OwnedTask, spawn_bounded};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -39,6 +40,14 @@ const FLUSHED: &str = "SELECT pg_current_wal_flush_lsn() - '0/0'";
 /// The role `pg_monitor` may call the first function, and a role for `pg_rewind` the second one.
 const LS_WALDIR: &str = "pg_ls_waldir()";
 const LS_DIR: &str = "pg_ls_dir('pg_wal', false, false) AS name";
+
+/// Commits an empty WAL record, and then lists the standbys that stream. A standby reports its replay only when it receives WAL.
+const SENDERS: &str = "BEGIN; SET LOCAL synchronous_commit = local; \
+    SELECT FROM pg_catalog.pg_logical_emit_message(true, 'cairn', ''::text) OFFSET 1; COMMIT; \
+    SELECT pid, application_name, replay_lsn - '0/0' FROM pg_catalog.pg_stat_replication \
+    WHERE state = 'streaming' AND replay_lsn IS NOT NULL";
+const FOLLOWER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const FOLLOWER_POLLS_MAX: usize = 20;
 
 /// How to log in to one server.
 #[derive(Clone)]
@@ -90,6 +99,12 @@ impl ReportSession {
         Self::start(stream, login).await
     }
 
+    /// Opens an ordinary session, for a role without `REPLICATION`. Such a session cannot [report](Self::report).
+    pub(super) async fn connect_ordinary(config: &Config, tls: TlsSettings) -> Result<Self, String> {
+        let (client, connection) = config.connect(tls).await.map_err(|error| describe(&error))?;
+        Ok(Self { client, _connection: OwnedTask(spawn_bounded(connection)) })
+    }
+
     async fn start(
         mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         login: &ServerLogin,
@@ -123,6 +138,23 @@ impl ReportSession {
             _ => None,
         });
         Ok(rows.collect())
+    }
+
+    /// The `application_name` of each standby that replays WAL from this primary during the call, which takes at most about a
+    /// second. Streaming alone proves less, because a standby of another history streams until it fails to replay a record.
+    pub async fn followers(&self) -> Result<Vec<String>, String> {
+        let before = self.rows(SENDERS).await?;
+        let mut followers = Vec::new();
+        for _ in 0..FOLLOWER_POLLS_MAX {
+            if followers.len() == before.len() {
+                break;
+            }
+            tokio::time::sleep(FOLLOWER_POLL_INTERVAL).await;
+            let has_replayed = |now: &Vec<Option<String>>| before.iter().any(|then| then.first() == now.first() && then != now);
+            followers =
+                self.rows(SENDERS).await?.into_iter().filter(has_replayed).filter_map(|row| row.get(1)?.clone()).collect();
+        }
+        Ok(followers)
     }
 
     /// Reads the fields in the order that [`WalReport`] requires.

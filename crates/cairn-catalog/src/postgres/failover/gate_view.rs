@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gate::WalReport;
 
-/// The [`Record`](super::gate::Record), in JSON. The gate is on while this key exists.
+/// The [`Record`](super::gate::Record), in JSON.
 pub const RECORD_KEY: &str = "cairn-approval";
 /// No member creates a record while this key exists.
 pub const OFF_KEY: &str = "cairn-approval-off";

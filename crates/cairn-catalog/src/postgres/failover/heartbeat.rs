@@ -226,7 +226,7 @@ async fn connect(settings: &PostgresSettings, host: &Config, monitor: &PrimaryMo
             let (raw, primary) = RawConnection::open_primary(settings, target).await?;
             monitor.admit(settings, &primary).await?;
             if !monitor.has_lease(primary.instance, false) {
-                // A primary that must be held may have no standby, and would never commit the lane.
+                // A held primary may have no standby, and would never commit the lane.
                 election::check(monitor, settings, &primary, raw.client(), Filler::Deferred).await?;
             }
             Connection::with_new_lane(settings, raw, primary).await

@@ -6,7 +6,7 @@
 //! - **Witnesses and fences** (P4, P7, P9): `witness` has the traits, which `patroni` and `cloudnativepg` implement. `outage`
 //!   votes.
 //! - **Reads from the standbys** (P6, P10): `probes` feeds `standbys`, and `early_reads` serves old rows sooner.
-//! - **Elections** (P11, P12): `election` compares each server's `history`. Only a store without the gate needs `holds`.
+//! - **Elections** (P11, P12): `election` compares each server's `history`, and obeys the `holds` of earlier releases.
 //! - **The promotion gate** (P14): [`gate`] decides before a promotion, and `approvals` applies its record to a gateway.
 //! - **An administrator's choice** of the primary: [`promote`].
 //! - **Lost commits** (P5): `acked_commits` and `major_upgrade`.

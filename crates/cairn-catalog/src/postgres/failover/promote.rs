@@ -1,7 +1,6 @@
 //! An administrator's choice of the primary, at the risk of acknowledged writes (ADR 108).
 //!
-//! With the gate, a gateway stores a [`Request`] in the witness, and a driver executes it. Without the gate, the witness makes
-//! the cluster manager promote the server. [`Assessment`] is the gateway's side of both.
+//! A gateway stores a [`Request`] in the witness, and a driver executes it. [`Assessment`] is the gateway's side.
 
 mod assessment;
 #[cfg(test)]
@@ -30,7 +29,7 @@ const FULFILLED: &str = "an earlier override has already approved this server";
 /// What the witness knows of the servers.
 #[derive(Debug, Clone, Default)]
 pub struct Situation {
-    /// `None` without the gate.
+    /// `None` if the record of approvals does not exist.
     pub record: Option<Record<String>>,
     /// The server that the cluster manager has made its primary.
     pub leader: Option<String>,
@@ -77,8 +76,8 @@ pub struct Request {
     pub server: String,
     /// The servers that the administrator has stopped.
     pub others: [String; 2],
-    /// The record to replace.
-    pub record: Record<String>,
+    /// The record to replace, if there is one.
+    pub record: Option<Record<String>>,
     /// When it expires, in seconds since 1970. A lease in etcd is not enough, because its time starts again when etcd restarts.
     pub not_after: u64,
     /// Why the driver has refused it.
@@ -93,9 +92,7 @@ pub fn now() -> u64 {
 
 /// Whether the record's approval is an override for this server, whose exclusions have not all ended.
 pub fn is_overridden_for(record: &Record<String>, server: &str) -> bool {
-    record.approved.server == server
-        && record.first_timeline == record.approved.timeline
-        && record.excluded.iter().any(Option::is_some)
+    record.approved.server == server && record.first_timeline == record.approved.timeline && record.is_overridden()
 }
 
 /// Whether the gate would let this server be the primary once the old leases have ended.
@@ -105,21 +102,21 @@ fn is_approvable(record: &Record<String>, candidate: &String, reports: &[WalRepo
 }
 
 impl Request {
-    /// `None` without a record, or unless the witness knows exactly two other servers.
+    /// `None` unless the witness knows exactly two other servers.
     pub fn new(situation: &Situation, server: &str) -> Option<Self> {
         let others: Vec<String> =
             situation.servers.iter().map(|other| other.name.clone()).filter(|name| name != server).collect();
         Some(Self {
             server: server.to_owned(),
             others: others.try_into().ok()?,
-            record: situation.record.clone()?,
+            record: situation.record.clone(),
             not_after: now() + (WAIT_MAX + CLOCK_MARGIN).as_secs(),
             refusal: None,
         })
     }
 
     /// Fails with the refusal, unless the driver may execute the request. `reports` are those of all servers that respond.
-    pub fn check(&self, record: &Record<String>, reports: &[WalReport<String>], now: u64) -> Result<(), String> {
+    pub fn check(&self, record: Option<&Record<String>>, reports: &[WalReport<String>], now: u64) -> Result<(), String> {
         let server = &self.server;
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
@@ -127,11 +124,11 @@ impl Request {
         if now > self.not_after {
             return Err("the request has expired. Check the clocks of the gateway and the servers, and try again".to_owned());
         }
-        let is_approvable = is_approvable(record, server, reports);
-        if is_approvable && is_overridden_for(record, server) {
+        let is_approvable = record.is_some_and(|record| is_approvable(record, server, reports));
+        if is_approvable && record.is_some_and(|record| is_overridden_for(record, server)) {
             return Err(FULFILLED.to_owned());
         }
-        if *record != self.record {
+        if record != self.record.as_ref() {
             return Err("the gate's approval has changed since the request. Preview the promotion again".to_owned());
         }
         if is_approvable {

@@ -21,10 +21,12 @@ const UNGATED: &str = "a gateway that ignores the gate has a session. Upgrade ev
 /// What the witness shows of the gate. Each text is a clause without a final period, and may add the next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GateState {
-    /// This installation cannot have the gate, or its administrator has declined it.
+    /// This installation cannot have the gate. [`PostgresSettings::gate`] returns this only under external failover.
     Unsupported(String),
-    /// This installation can have the gate, but lacks the record or another of its parts.
+    /// The record does not exist, so no gateway takes a lease.
     Off(String),
+    /// The record exists, but a server could bypass it.
+    Incomplete(String),
     /// The record exists.
     On {
         /// The record.
@@ -50,10 +52,10 @@ pub struct Blocked {
 pub enum Coverage {
     /// The record exists, and every gateway obeys it.
     Protected,
-    /// An administrator can turn the protection on.
+    /// The record or another part of the gate is missing, or a gateway ignores it.
     Unprotected(String),
-    /// See [`GateState::Unsupported`].
-    Unsupported(String),
+    /// The administrator has declared that failover belongs to someone else.
+    External(String),
     /// This gateway cannot find out.
     Unknown(String),
 }
@@ -65,7 +67,7 @@ pub struct Protection {
     pub coverage: Coverage,
     /// The approval in force.
     pub approved: Option<Approval<String>>,
-    /// The servers that await a new copy after an override.
+    /// The servers that the record excludes.
     pub excluded: Vec<String>,
     /// Set while no server can be approved.
     pub blocked: Option<Blocked>,
@@ -76,8 +78,12 @@ impl Protection {
     pub fn of(state: GateState, has_ungated_sessions: Option<bool>) -> Self {
         let without_record = |coverage| Self { coverage, approved: None, excluded: Vec::new(), blocked: None };
         match state {
-            GateState::Unsupported(reason) => without_record(Coverage::Unsupported(reason)),
-            GateState::Off(reason) => without_record(Coverage::Unprotected(reason)),
+            GateState::Unsupported(reason) => without_record(Coverage::External(reason)),
+            GateState::Off(reason) => Self {
+                blocked: Some(Blocked { waits_for: Vec::new(), reason: reason.clone() }),
+                ..without_record(Coverage::Unprotected(reason))
+            },
+            GateState::Incomplete(reason) => without_record(Coverage::Unprotected(reason)),
             GateState::Unknown(reason) => without_record(Coverage::Unknown(reason)),
             GateState::On { record, blocked } => Self {
                 coverage: match has_ungated_sessions {
@@ -98,21 +104,23 @@ impl Protection {
 impl PostgresSettings {
     /// Asks the witness for the state of the gate. It needs no primary.
     pub async fn gate(&self) -> GateState {
-        if let Some(state) = self.unsupported_gate() {
-            return state;
-        }
-        let read = async { timeout(READ_TIMEOUT, self.witness.as_ref()?.gate()).await.ok() };
-        read.await.unwrap_or_else(|| GateState::Unknown("the witness does not respond".to_owned()))
+        let state = match &self.witness {
+            Some(witness) if self.replication == Replication::Required => timeout(READ_TIMEOUT, witness.gate()).await.ok(),
+            _ => None,
+        };
+        self.interpret(state.unwrap_or_else(|| GateState::Unknown("the witness does not respond".to_owned())))
     }
 
-    /// The state of the gate, if the settings alone rule it out.
-    pub(super) fn unsupported_gate(&self) -> Option<GateState> {
-        let reason = match (self.replication, &self.witness) {
-            (Replication::Waived, _) => "synchronous replication is waived",
-            (Replication::Required, None) => "no witness is configured for this database",
-            (Replication::Required, Some(_)) => return None,
-        };
-        Some(GateState::Unsupported(reason.to_owned()))
+    /// Under external failover, only a gate that works is of interest.
+    fn interpret(&self, state: GateState) -> GateState {
+        match state {
+            GateState::Unsupported(reason) if self.needs_gate() => GateState::Off(reason),
+            _ if self.needs_gate() || matches!(state, GateState::On { .. }) => state,
+            _ if self.replication == Replication::Waived => {
+                GateState::Unsupported("synchronous replication is waived".to_owned())
+            }
+            _ => GateState::Unsupported("postgresql.failover is external".to_owned()),
+        }
     }
 }
 
@@ -155,8 +163,7 @@ pub(super) struct GateView {
 
 impl GateView {
     pub(super) fn new(settings: &PostgresSettings) -> Self {
-        let unread = || GateState::Unknown("this gateway has not read the witness yet".to_owned());
-        let state = settings.unsupported_gate().unwrap_or_else(unread);
+        let state = settings.interpret(GateState::Unknown("this gateway has not read the witness yet".to_owned()));
         Self { state, overdue: None, record: None, has_ungated_sessions: None }
     }
 

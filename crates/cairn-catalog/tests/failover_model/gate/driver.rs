@@ -38,7 +38,7 @@ pub enum Step {
 
 pub fn offer(scenario: &Scenario, state: &GateModelState, actions: &mut Vec<Action>) {
     let mut offer = |step| actions.push(Action::Driver(step));
-    for name in NAMES {
+    for name in NAMES.into_iter().filter(|_| state.has_record) {
         match state.run {
             // An excluded server's report is always among the later ones. Outdated copies of it would only multiply the states.
             None if !state.record.excludes(&name) => offer(Step::Begin(name)),
@@ -98,7 +98,15 @@ pub fn to_write(decision: Decision<Name>) -> Option<(Record<Name>, bool)> {
 
 /// `pre_promote` lets only the incarnation that ran it promote. A standing permit takes effect in [`Action::Admit`].
 pub fn write(state: &mut GateModelState, record: Record<Name>, is_approval: bool) {
+    if !state.has_record {
+        // A server can follow the excluded one between its report and this write.
+        let has_moved_on =
+            |name: &Name| !record.excludes(name) && i64::from(state[*name].newest_timeline) > record.first_timeline;
+        state.has_followed_excluded |= NAMES.iter().any(has_moved_on);
+    }
     state.record = record;
+    state.has_record = true;
+    state.is_marked = false;
     let server = &mut state[record.approved.server];
     if is_approval && record.approved.permit == Permit::Only(RUNNING) && server.role == Role::Standby {
         server.role = Role::Permitted;
@@ -189,6 +197,7 @@ impl GateModelState {
     }
 
     pub fn is_withdrawing(&self) -> bool {
-        matches!(self.run, Some(Run::Writing { record, .. }) if record.approved.timeline < self.record.approved.timeline)
+        self.has_record
+            && matches!(self.run, Some(Run::Writing { record, .. }) if record.approved.timeline < self.record.approved.timeline)
     }
 }

@@ -1,6 +1,7 @@
 //! A model of the promotion gate under an arbitrary cluster manager (ADR 108). It calls the product's decisions.
 
 mod driver;
+mod first;
 mod giving_way;
 mod recovery;
 mod scenario;
@@ -9,7 +10,10 @@ mod state;
 mod unmodelled;
 
 use self::giving_way::Fault;
-use self::scenario::Event::{BrokenCandidate, LateOverride, NewDisk, Override, Read, SlowReplay, TornPromotion};
+use self::scenario::Event::{
+    BrokenCandidate, LateOverride, LostRecord, NewCluster, NewDisk, Override, Read, SlowReplay, StalledCandidate, TornPromotion,
+    Upgrade,
+};
 use self::scenario::{Condition, Scenario};
 
 /// Exhaustive searches. Each one also checks from every state that elections resume.
@@ -29,14 +33,42 @@ mod safety {
     }
 
     #[test]
+    fn a_new_cluster() {
+        Scenario::patroni(&[NewCluster]).verify();
+        Scenario::cloudnativepg(&[NewCluster]).verify();
+    }
+
+    #[test]
+    fn an_upgrade_from_a_store_without_the_gate() {
+        Scenario::patroni(&[Upgrade, Override]).verify();
+        Scenario::cloudnativepg(&[Upgrade, Override]).verify();
+    }
+
+    #[test]
+    fn a_lost_record() {
+        Scenario::patroni(&[LostRecord, TornPromotion]).verify();
+        Scenario::cloudnativepg(&[LostRecord, TornPromotion]).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn a_lost_record_among_other_events() {
+        Scenario::patroni(&[LostRecord, SlowReplay, Read]).verify();
+        Scenario::patroni(&[LostRecord]).promotions(2).verify();
+        Scenario::cloudnativepg(&[LostRecord]).promotions(2).verify();
+    }
+
+    #[test]
     fn a_failed_promotion() {
         Scenario::patroni(&[TornPromotion, BrokenCandidate]).verify();
+        Scenario::cloudnativepg(&[TornPromotion, StalledCandidate]).verify();
     }
 
     #[test]
     #[ignore = "suite: failover-model"]
     fn a_failed_promotion_after_two_others() {
         Scenario::patroni(&[BrokenCandidate]).promotions(2).verify();
+        Scenario::cloudnativepg(&[StalledCandidate]).promotions(2).verify();
     }
 
     #[test]
@@ -183,6 +215,36 @@ mod without {
     }
 
     #[test]
+    fn a_record_for_every_lease_election_and_rewind() {
+        Scenario::patroni(&[LostRecord]).without(Condition::LeasesNeedRecord).find(|_, state| state.has_lost_write());
+        Scenario::cloudnativepg(&[LostRecord]).without(Condition::ElectionsNeedRecord).find(|_, state| state.has_lost_write());
+        Scenario::patroni(&[LostRecord]).without(Condition::RewindsNeedRecord).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_proof_of_a_first_record() {
+        for condition in [Condition::FirstFenced, Condition::Peer] {
+            Scenario::patroni(&[Upgrade]).without(condition).find(|_, state| state.has_lost_write());
+        }
+    }
+
+    #[test]
+    fn the_exclusions_of_a_first_record() {
+        use Condition::{BothFollow, Follower, NoEarlierPermit, SecondExcluded, ThirdExcluded};
+        for condition in [NoEarlierPermit, ThirdExcluded, SecondExcluded, Follower, BothFollow] {
+            Scenario::patroni(&[LostRecord]).without(condition).find(|_, state| state.has_reused_timeline());
+        }
+    }
+
+    #[test]
+    fn respect_for_a_hold() {
+        let scenario = |condition| Scenario::patroni(&[Upgrade]).without(condition);
+        scenario(Condition::NoLeaseWhileHeld).find(|_, state| state.has_stale_read());
+        scenario(Condition::NoRewindWhileHeld).find(|_, state| state.has_lost_write());
+        scenario(Condition::NoRecordWhileHeld).find(|_, state| state.is_first_record_incomplete());
+    }
+
+    #[test]
     fn withdrawals() {
         let scenario = Scenario::patroni(&[]).without(Condition::Withdrawal);
         scenario.find(|scenario, state| !recovery::keeps_running_primary(scenario, state));
@@ -211,6 +273,11 @@ mod without {
     #[test]
     fn an_unused_timeline_before_a_withdrawal() {
         Scenario::patroni(&[]).without(Condition::Unused).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_absence_of_a_marker_before_a_withdrawal() {
+        Scenario::cloudnativepg(&[StalledCandidate]).without(Condition::Unmarked).find(|_, state| state.has_reused_timeline());
     }
 
     #[test]

@@ -6,10 +6,10 @@
 
 use cairn_catalog::postgres::gate::Decision;
 
-use super::driver;
 use super::scenario::Scenario;
 use super::server::Role;
 use super::state::{Action, GateModelState};
+use super::{driver, first};
 use crate::scenario::Manager;
 use crate::servers::{NAMES, Name};
 
@@ -18,16 +18,20 @@ const DECISIONS_MAX: usize = 4;
 
 /// A stalled driver either ends or writes, and the search visits both results without a run.
 pub fn resumes(scenario: &Scenario, state: &GateModelState) -> bool {
-    state.run.is_some() || resumes_with(scenario, state, &NAMES) || resumes_after_second_override(scenario, state)
+    // Only an administrator ends a hold.
+    let mut state = *state;
+    state.accept_loss();
+    state.run.is_some() || resumes_with(scenario, &state, &NAMES) || resumes_after_override(scenario, &state)
 }
 
-/// An excluded server's history file can make another server skip the approved timeline. Nothing else may need a second override.
-fn resumes_after_second_override(scenario: &Scenario, start: &GateModelState) -> bool {
+/// An excluded server's history file can make another server skip the approved timeline, and a first record needs two servers on
+/// one timeline. Nothing else may need an override.
+fn resumes_after_override(scenario: &Scenario, start: &GateModelState) -> bool {
     let mut state = *start;
     for name in NAMES {
         state[name].is_leased = false;
     }
-    start.has_followed_excluded
+    (start.has_followed_excluded || first::lacks_peers(start))
         && state.take(scenario, Action::Override(start.record.approved.server)).is_some()
         && resumes_with(scenario, &state, &NAMES)
 }
@@ -37,18 +41,20 @@ pub fn keeps_running_primary(scenario: &Scenario, start: &GateModelState) -> boo
     let newest = NAMES.map(|name| start[name].newest_timeline).into_iter().max();
     let primary = NAMES.into_iter().find(|name| start[*name].is_primary() && Some(start[*name].newest_timeline) == newest);
     let mut state = *start;
+    state.accept_loss();
     start.run.is_some()
+        || !start.has_record
         || start.has_followed_excluded
         || primary.is_none_or(|primary| start.record.excludes(&primary) || elect(scenario, &mut state, &NAMES, primary))
 }
 
 /// While a gateway has a lease and no server is excluded, any two servers can continue without the third.
 pub fn survives_any_loss(scenario: &Scenario, state: &GateModelState) -> bool {
-    let is_healthy = state.has_lease() && state.record.excluded == [None; 2] && !state.has_followed_excluded;
+    let is_healthy = state.has_record && state.has_lease() && state.record.excluded == [None; 2] && !state.has_followed_excluded;
     state.run.is_some() || !is_healthy || NAMES.into_iter().all(|lost| resumes_with(scenario, state, &lost.others()))
 }
 
-fn resumes_with(scenario: &Scenario, start: &GateModelState, running: &[Name]) -> bool {
+pub fn resumes_with(scenario: &Scenario, start: &GateModelState, running: &[Name]) -> bool {
     (0..running.len()).all(|first| {
         let mut state = *start;
         for name in NAMES {
@@ -61,6 +67,9 @@ fn resumes_with(scenario: &Scenario, start: &GateModelState, running: &[Name]) -
 
 /// Follows the gate's decisions on one candidate. Returns whether a gateway gets a lease.
 fn elect(scenario: &Scenario, state: &mut GateModelState, running: &[Name], candidate: Name) -> bool {
+    if !state.has_record && first::create(scenario, state, running, candidate).is_none() {
+        return false;
+    }
     for _ in 0..DECISIONS_MAX {
         settle(scenario, state, running, candidate);
         let reports = running.iter().map(|name| state[*name].report(*name)).collect();

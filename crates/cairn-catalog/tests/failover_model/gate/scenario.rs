@@ -3,7 +3,7 @@
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Path, Property};
 
 use super::state::{Action, GateModelState};
-use super::{giving_way, recovery};
+use super::{first, giving_way, recovery};
 use crate::scenario::Manager;
 use crate::servers::NAMES;
 
@@ -24,6 +24,14 @@ pub enum Event {
     LateOverride,
     /// From any state on, one server fails in every promotion. This adds runs from each state, and no states.
     BrokenCandidate,
+    /// Under CloudNativePG, the operator can withdraw any approval whose server has not marked the Lease.
+    StalledCandidate,
+    /// The search starts without a record, as a new or restored cluster does.
+    NewCluster,
+    /// It starts from what release 0.7.0 can leave without the gate, and that release's gateways need no record.
+    Upgrade,
+    /// The witness loses the record once, while no server is excluded.
+    LostRecord,
 }
 
 /// What a search can remove. To remove a condition of `decide`, the driver falsifies the input that the condition tests.
@@ -46,12 +54,26 @@ pub enum Condition {
     ApprovedResponds,
     Unused,
     Restarted,
+    Unmarked,
     Excluded,
     BothExcluded,
     OthersStopped,
     NoReadsWhileExcluded,
     Failures,
     Revocation,
+    LeasesNeedRecord,
+    ElectionsNeedRecord,
+    RewindsNeedRecord,
+    FirstFenced,
+    Peer,
+    NoEarlierPermit,
+    ThirdExcluded,
+    SecondExcluded,
+    Follower,
+    BothFollow,
+    NoRecordWhileHeld,
+    NoLeaseWhileHeld,
+    NoRewindWhileHeld,
 }
 
 #[derive(Clone)]
@@ -100,12 +122,13 @@ impl Scenario {
             Property::<Self>::always("no write is lost", |_, state| !state.has_lost_write()),
             Property::<Self>::always("no read is stale", |_, state| !state.has_stale_read()),
             Property::<Self>::always("the approved server has every write", |_, state| !state.has_incomplete_approval()),
+            Property::<Self>::always("so has that of a first record", |_, state| !state.is_first_record_incomplete()),
             Property::<Self>::always("no timeline number is used twice", |_, state| !state.has_reused_timeline()),
             Property::<Self>::always("elections resume", recovery::resumes),
             Property::<Self>::always("a serving store survives the loss of any server", recovery::survives_any_loss),
             Property::<Self>::sometimes("the last primary serves a write", |scenario, state| {
                 let primary = state[state.record.approved.server];
-                primary.is_leased && primary.wal.timeline() > scenario.promotions && state.promised != 0
+                state.has_record && primary.is_leased && primary.wal.timeline() > scenario.promotions && state.promised != 0
             }),
         ];
         // Under CloudNativePG, the driver makes the approved server the candidate instead.
@@ -115,8 +138,24 @@ impl Scenario {
                 Property::<Self>::sometimes("an approval is withdrawn", |_, state| state.is_withdrawing()),
             ]);
         }
+        if self.allows(Event::StalledCandidate) {
+            self.properties.push(Property::<Self>::sometimes("an unmarked approval is withdrawn", |scenario, state| {
+                scenario.next_state(state, Action::WithdrawUnmarked).is_some()
+            }));
+        }
         if self.allows(Event::BrokenCandidate) {
             self.properties.push(Property::<Self>::always("elections resume after a failed promotion", giving_way::resumes));
+        }
+        if self.allows(Event::LostRecord) {
+            self.properties.extend([
+                Property::<Self>::always("a serving store survives the loss of its record and any server", first::survives_both),
+                Property::<Self>::sometimes("a first record excludes two servers", |_, state| {
+                    state.record.is_proved && state.record.excluded.iter().all(Option::is_some)
+                }),
+                Property::<Self>::sometimes("a follower is readmitted", |scenario, state| {
+                    scenario.next_state(state, Action::First(first::Step::Readmit)).is_some()
+                }),
+            ]);
         }
         if self.allows(Event::Read) {
             self.properties.push(Property::<Self>::sometimes("the standbys serve a write", |scenario, state| {
@@ -156,7 +195,7 @@ impl Model for Scenario {
     type Action = Action;
 
     fn init_states(&self) -> Vec<GateModelState> {
-        vec![GateModelState::new(self)]
+        first::initial_states(self)
     }
 
     fn actions(&self, state: &GateModelState, actions: &mut Vec<Action>) {
@@ -188,7 +227,7 @@ fn describe(path: Path<GateModelState, Action>) -> String {
         if before.record.excluded != after.record.excluded {
             lines.push(format!("    excluded: {:?}", after.record.excluded));
         }
-        if before.record.approved != after.record.approved {
+        if after.has_record && (!before.has_record || before.record.approved != after.record.approved) {
             lines.push(format!("    {:?}", after.record.approved));
         }
     }

@@ -103,12 +103,14 @@ pub struct Server {
     pub newest_timeline: u8,
     /// Some gateway has a lease on it.
     pub is_leased: bool,
+    /// It has the unaccepted hold of an earlier release (P12).
+    pub is_held: bool,
 }
 
 impl Server {
     pub fn new(role: Role) -> Self {
         let wal = Wal { entries: [Entry::Write(0); ENTRIES_MAX], end: 0 };
-        Self { role, wal, replayed: 0, is_starting: false, newest_timeline: 1, is_leased: false }
+        Self { role, wal, replayed: 0, is_starting: false, newest_timeline: 1, is_leased: false, is_held: false }
     }
 
     pub fn is_primary(&self) -> bool {
@@ -117,6 +119,11 @@ impl Server {
 
     pub fn is_standby(&self) -> bool {
         matches!(self.role, Role::Standby | Role::Permitted)
+    }
+
+    /// Whether it replays this primary's WAL.
+    pub fn follows(&self, primary: &Self) -> bool {
+        primary.is_primary() && self.is_standby() && !self.is_starting && self.wal.is_prefix_of(&primary.wal)
     }
 
     pub fn replay_to(&mut self, position: u8) {
@@ -143,6 +150,7 @@ impl Server {
         } else {
             require(self.wal.is_prefix_of(&primary.wal))?;
             self.wal.push(*primary.wal.entries().get(usize::from(self.wal.end))?);
+            self.is_held = primary.is_held;
         }
         Some(())
     }

@@ -9,6 +9,7 @@ use cairn_catalog::postgres::decisions::{Progress, reader};
 use cairn_catalog::postgres::gate::{Approval, Permit, Record};
 
 use super::driver::{self, Run};
+use super::first;
 use super::scenario::{Condition, Event, Scenario};
 use super::server::{ENDED, Entry, Role, SYSTEM, Server, Writes};
 use crate::scenario::Manager;
@@ -16,13 +17,16 @@ use crate::servers::{NAMES, Name};
 use crate::state::require;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts of a run")]
 pub struct GateModelState {
     servers: [Server; 3],
+    /// Without a record, this is that of [`Self::new`], so that the states do not differ by it.
     pub record: Record<Name>,
+    pub has_record: bool,
     pub run: Option<Run>,
     /// The writes that a gateway has acknowledged, or that a client has read. An override gives up the earlier ones.
     pub promised: Writes,
-    writes: u8,
+    pub writes: u8,
     /// The primary and the timeline of one gateway's last heartbeat, while both other servers have stayed standbys (P6).
     last_heartbeat: Option<(Name, u8)>,
     was_standby_read_stale: bool,
@@ -30,6 +34,8 @@ pub struct GateModelState {
     has_unchecked_copy: bool,
     /// A server that is not excluded has received a history file or WAL from one that is.
     pub has_followed_excluded: bool,
+    /// The approved server has marked CloudNativePG's Lease since its approval. Only searches that read the marker set it.
+    pub is_marked: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,8 +59,10 @@ pub enum Action {
         source: Name,
     },
     Override(Name),
-    /// The admission policy lets the approved server take CloudNativePG's Lease.
+    /// The admission policy lets the approved server take CloudNativePG's Lease, and the server marks its promotion there.
     Admit,
+    /// The operator withdraws an approval without a report, in a compare-and-swap that finds no marker.
+    WithdrawUnmarked,
     Promote(Name),
     TakeLease(Name),
     EndLease(Name),
@@ -62,6 +70,7 @@ pub enum Action {
         asks_witness: bool,
     },
     Driver(driver::Step),
+    First(first::Step),
 }
 
 impl Index<Name> for GateModelState {
@@ -84,7 +93,8 @@ impl GateModelState {
         let approved = Approval { server: Name::A, timeline: 1, permit };
         Self {
             servers: [Role::Primary, Role::Standby, Role::Standby].map(Server::new),
-            record: Record { system: SYSTEM, first_timeline: 1, approved, previous: None, excluded: [None; 2] },
+            record: Record { system: SYSTEM, first_timeline: 1, approved, previous: None, excluded: [None; 2], is_proved: false },
+            has_record: true,
             run: None,
             promised: 0,
             writes: 0,
@@ -92,6 +102,7 @@ impl GateModelState {
             was_standby_read_stale: false,
             has_unchecked_copy: false,
             has_followed_excluded: false,
+            is_marked: false,
         }
     }
 
@@ -126,10 +137,14 @@ impl GateModelState {
         if scenario.manager == Manager::CloudNativePg {
             actions.push(Action::Admit);
         }
+        if scenario.allows(Event::StalledCandidate) {
+            actions.push(Action::WithdrawUnmarked);
+        }
         if self.last_heartbeat.is_some() {
             actions.extend([false, true].map(|asks_witness| Action::ReadStandbys { asks_witness }));
         }
         driver::offer(scenario, self, actions);
+        first::offer(scenario, self, actions);
     }
 
     /// `None` if the step is impossible.
@@ -155,13 +170,20 @@ impl GateModelState {
             Action::Override(chosen) => self.override_gate(scenario, chosen)?,
             Action::Admit => {
                 let server = self.record.approved.server;
-                require(self[server].role == Role::Standby)?;
+                require(self.has_record && self[server].role == Role::Standby)?;
                 self[server].role = Role::Permitted;
+                self.is_marked = scenario.allows(Event::StalledCandidate);
+            }
+            Action::WithdrawUnmarked => {
+                require(self.has_record && (!self.is_marked || scenario.lacks(Condition::Unmarked)))?;
+                self.record = self.record.withdrawn().filter(|record| self[record.approved.server].is_primary())?;
+                self.run = None;
             }
             Action::Promote(name) => self.promote(scenario, name)?,
             Action::TakeLease(primary) => self.take_lease(scenario, primary)?,
             Action::EndLease(primary) => self[primary].is_leased = false,
             Action::ReadStandbys { asks_witness } => self.read_standbys(scenario, asks_witness)?,
+            Action::First(step) => first::take(scenario, self, step)?,
             Action::Driver(step) => driver::take(scenario, self, step)?,
         }
         if !scenario.allows(Event::SlowReplay) {
@@ -177,7 +199,8 @@ impl GateModelState {
         for primary in NAMES {
             if self[primary].is_leased {
                 let replicated = primary.others().map(|other| {
-                    let is_unreliable = self.record.excludes(&other) && self[other].is_standby();
+                    let is_foreign = !self.record.is_proved || !self[other].wal.is_prefix_of(&self[primary].wal);
+                    let is_unreliable = self.record.excludes(&other) && self[other].is_standby() && is_foreign;
                     if is_unreliable { Writes::MAX } else { self[other].wal.writes() }
                 });
                 self.promised |= self[primary].wal.writes() & (replicated[0] | replicated[1]);
@@ -213,7 +236,15 @@ impl GateModelState {
     fn rewind(&mut self, scenario: &Scenario, target: Name, source: Name) -> Option<()> {
         require(!self[target].wal.is_prefix_of(&self[source].wal) || !self[target].is_standby())?;
         let is_later = self[source].newest_timeline > self[target].newest_timeline && !self.record.excludes(&source);
-        require(is_later || self.is_permitted(source) || scenario.lacks(Condition::RewindsCheck))?;
+        require(!self[source].is_held || scenario.lacks(Condition::NoRewindWhileHeld))?;
+        if self.has_record {
+            require(is_later || self.is_permitted(source) || scenario.lacks(Condition::RewindsCheck))?;
+        } else {
+            // Patroni's wrapper refuses. CloudNativePG's Lease stays with the server that a lost record has approved.
+            let has_lease = is_later && scenario.manager == Manager::CloudNativePg && scenario.allows(Event::LostRecord);
+            require(has_lease || scenario.lacks(Condition::RewindsNeedRecord))?;
+            self.run = None;
+        }
         self[target] = self[source];
         self.start(target, Role::Standby);
         Some(())
@@ -224,9 +255,10 @@ impl GateModelState {
             require(scenario.lacks(Condition::CopiesCheck) && !self.has_unchecked_copy)?;
             self.has_unchecked_copy = true;
         }
+        require(!self[source].is_held || scenario.lacks(Condition::NoRewindWhileHeld))?;
         self[target] = self[source];
         self.start(target, Role::Standby);
-        if self.record.excludes(&target) {
+        if self.record.excludes(&target) && (!self.record.is_proved || scenario.lacks(Condition::BothFollow)) {
             self.record.readmit(&target);
             self.run = None;
         }
@@ -249,13 +281,22 @@ impl GateModelState {
                 self.record.readmit(&other);
             }
         }
+        self.has_record = true;
         self.run = None;
-        self.promised = 0;
+        self.accept_loss();
         Some(())
     }
 
+    /// An administrator gives up the earlier writes.
+    pub fn accept_loss(&mut self) {
+        self.promised = 0;
+        for server in &mut self.servers {
+            server.is_held = false;
+        }
+    }
+
     pub fn is_overridden(&self) -> bool {
-        self.record.first_timeline > 1
+        self.record.first_timeline > 1 && !self.record.is_proved
     }
 
     fn promote(&mut self, scenario: &Scenario, name: Name) -> Option<()> {
@@ -272,12 +313,15 @@ impl GateModelState {
     }
 
     fn is_permitted(&self, primary: Name) -> bool {
-        self.record.permits(SYSTEM, &primary, self[primary].wal.timeline().into())
+        self.has_record && self.record.permits(SYSTEM, &primary, self[primary].wal.timeline().into())
     }
 
     /// A standby must have the heartbeat (P3). The cluster manager can lift a fence at any time, and has done so here.
     fn take_lease(&mut self, scenario: &Scenario, primary: Name) -> Option<()> {
-        require(self.is_permitted(primary) || scenario.lacks(Condition::GatewaysCheck))?;
+        let needs_no_record =
+            !self.has_record && (scenario.allows(Event::Upgrade) || scenario.lacks(Condition::LeasesNeedRecord));
+        require(self.is_permitted(primary) || needs_no_record || scenario.lacks(Condition::GatewaysCheck))?;
+        require(!self[primary].is_held || scenario.lacks(Condition::NoLeaseWhileHeld))?;
         let others = primary.others().map(|other| self[other]);
         require(others.iter().any(|other| other.is_standby() && !other.is_starting && other.wal == self[primary].wal))?;
         self[primary].is_leased = true;
@@ -303,7 +347,8 @@ impl GateModelState {
         });
         let mut durable = None;
         if asks_witness {
-            require(self.record.permits(SYSTEM, &primary, timeline.into()) || scenario.lacks(Condition::ReadsCheck))?;
+            let is_permitted = self.has_record && self.record.permits(SYSTEM, &primary, timeline.into());
+            require(is_permitted || scenario.lacks(Condition::ReadsCheck))?;
             self.lift_fence(scenario);
             durable = Some(progress[0].received.max(progress[1].received));
         }
@@ -329,7 +374,14 @@ impl GateModelState {
     }
 
     pub fn has_incomplete_approval(&self) -> bool {
-        self.promised & !self[self.record.approved.server].wal.writes() != 0
+        let approved = self[self.record.approved.server];
+        self.has_record && !approved.is_held && self.promised & !approved.wal.writes() != 0
+    }
+
+    /// Whether a driver is about to write a first record for a server that lacks a write.
+    pub fn is_first_record_incomplete(&self) -> bool {
+        let lacks_write = |record: Record<Name>| self.promised & !self[record.approved.server].wal.writes() != 0;
+        !self.has_record && matches!(self.run, Some(Run::Writing { record, .. }) if lacks_write(record))
     }
 
     /// Among the servers that are not excluded.

@@ -1,14 +1,15 @@
 //! What the searches cannot reach: the record's encoding, the reasons for refusals, and servers that break the assumptions.
 
 use cairn_catalog::postgres::gate::{
-    Approval, Decision, Observation, Permit, Record, Refusal, WalReport, decide, decide_override,
+    Approval, Census, Decision, Observation, Obstacle, Permit, Record, Refusal, WalReport, decide, decide_first, decide_override,
 };
 
 use super::server::{Entry, RUNNING, Role, SYSTEM, Server};
 use crate::servers::Name::{self, A, B, C};
 
 const FIRST: Approval<Name> = Approval { server: A, timeline: 1, permit: Permit::Standing };
-const SERVING: Record<Name> = Record { system: SYSTEM, first_timeline: 1, approved: FIRST, previous: None, excluded: [None; 2] };
+const SERVING: Record<Name> =
+    Record { system: SYSTEM, first_timeline: 1, approved: FIRST, previous: None, excluded: [None; 2], is_proved: false };
 const PENDING: Record<Name> =
     Record { approved: Approval { server: B, timeline: 2, permit: Permit::Only(RUNNING) }, previous: Some(FIRST), ..SERVING };
 
@@ -55,7 +56,7 @@ fn an_override_needs_a_fence_and_a_standby_that_responds() {
     assert_eq!(decision(Observation { reports: &[], ..fenced }), Decision::Refuse(Refusal::Silent(C)));
     assert_eq!(decision(Observation { reports: &primary, ..fenced }), Decision::Restart(C));
     let approved = Approval { server: C, timeline: 2, permit: Permit::Only(RUNNING) };
-    let record = Record { system: SYSTEM, first_timeline: 2, approved, previous: None, excluded: [Some(A), Some(B)] };
+    let record = Record { system: SYSTEM, first_timeline: 2, approved, excluded: [Some(A), Some(B)], ..SERVING };
     assert_eq!(decision(fenced), Decision::Approve(record));
 }
 
@@ -83,6 +84,30 @@ fn a_promotion_that_bypassed_the_gate_stops_elections() {
 fn a_second_primary_of_the_previous_timeline_keeps_its_approval() {
     let crashed = WalReport { is_primary: true, incarnation: RUNNING + 1, ..standby(B) };
     assert_eq!(refusal(&PENDING, C, &[crashed, standby(C)]), Refusal::Unapproved(B));
+}
+
+fn first(candidate: Name, reports: &[WalReport<Name>]) -> Result<Record<Name>, Obstacle<Name>> {
+    let observation = Observation { candidate: &candidate, is_fenced: true, has_standing_permits: false, reports };
+    decide_first(&Census { observation, servers: &[A, B, C], followers: &[], is_held: false })
+}
+
+#[test]
+fn an_obstacle_to_a_first_record_names_its_server() {
+    let promoted = WalReport { is_primary: true, timeline: 2, newest_timeline: 2, ..standby(A) };
+    let ahead = WalReport { replayed: 1, ..standby(C) };
+    assert_eq!(first(A, &[standby(B), ahead]), Err(Obstacle::Silent(A)));
+    assert_eq!(first(B, &[standby(B), ahead]), Err(Obstacle::Prefer(C)));
+    assert_eq!(first(A, &[promoted, standby(B), ahead]), Err(Obstacle::Prefer(C)));
+    let twin = WalReport { timeline: 2, newest_timeline: 2, ..standby(B) };
+    assert_eq!(first(A, &[promoted, twin]), Err(Obstacle::NoFollower(A)));
+    assert_eq!(first(B, &[standby(B), WalReport { system: SYSTEM + 1, ..standby(C) }]), Err(Obstacle::NoSecondServer(B)));
+}
+
+#[test]
+fn a_first_candidate_that_continues_the_old_timeline_keeps_its_approval() {
+    let record = first(B, &[A, B, C].map(standby)).unwrap();
+    let crashed = WalReport { is_primary: true, incarnation: RUNNING + 1, ..standby(B) };
+    assert_eq!(refusal(&record, B, &[crashed, standby(C)]), Refusal::Unapproved(B));
 }
 
 #[test]

@@ -39,24 +39,22 @@ fn read(response: &Value) -> Result<GateState, String> {
     if let Some(entry) = record.first() {
         let record = parse_record(entry)?;
         if members.len() > MEMBERS {
-            return Ok(GateState::Off(format!("{}. Remove the others", wrong_number(members.len()))));
+            return Ok(GateState::Incomplete(format!("{}. Remove the others", wrong_number(members.len()))));
         }
         let blocked = view.problem.map(|reason| Blocked { waits_for: view.waits_for, reason });
         if blocked.is_none()
             && let Some(reason) = missing
         {
-            return Ok(GateState::Off(reason));
+            return Ok(GateState::Incomplete(reason));
         }
         return Ok(GateState::On { record, blocked });
     }
-    // Patroni does not list a member that is down. Too few members therefore mean an unsupported cluster only if no key shows
-    // that the gate was installed.
-    let shows_gate = !servers.is_empty() || !off.is_empty();
-    if members.len() > MEMBERS || (members.len() < MEMBERS && !shows_gate) {
-        return Ok(GateState::Unsupported(wrong_number(members.len())));
+    // Patroni does not list a member that is down, so too few members count only if no watcher has a better explanation.
+    if members.len() > MEMBERS || (members.len() < MEMBERS && servers.is_empty() && off.is_empty() && view.problem.is_none()) {
+        return Ok(GateState::Off(wrong_number(members.len())));
     }
     if !off.is_empty() {
-        let reason = "the gate was turned off, as for a rollback. Run `cairn promotion-gate enable PATRONI_CONFIG` on a member";
+        let reason = "an administrator has disabled the gate. Run `cairn promotion-gate enable PATRONI_CONFIG` on a member";
         return Ok(GateState::Off(reason.to_owned()));
     }
     if let Some(reason) = missing.or(view.problem) {
@@ -136,16 +134,19 @@ mod tests {
             (&[(RECORD_KEY, RECORD)], "blocked: None"),
             (&[(RECORD_KEY, RECORD), ("cairn-gate/b", waiting)], r#"waits_for: ["a"], reason: "a is silent""#),
             (&[(RECORD_KEY, RECORD), ("cairn-gate/c", waiting), ("cairn-gate/b", "{}")], "blocked: None"),
-            (&[(RECORD_KEY, RECORD), ("members/b", "{}")], r#"Off("the Patroni tag cairn_gate is missing on b."#),
-            (&[(RECORD_KEY, RECORD), ("config", "{}")], r#"Off("Patroni's synchronous_mode"#),
-            (&[(RECORD_KEY, RECORD), ("members/d", TAGGED), ("cairn-gate/b", waiting)], r#"Off("the gate needs 3"#),
-            (&[(RECORD_KEY, RECORD), ("cairn-gate/c", r#"{"unsafe_setting":"c's"}"#), ("cairn-gate/b", "{}")], r#"Off("c's"#),
+            (&[(RECORD_KEY, RECORD), ("members/b", "{}")], r#"Incomplete("the Patroni tag cairn_gate is missing on b."#),
+            (&[(RECORD_KEY, RECORD), ("config", "{}")], r#"Incomplete("Patroni's synchronous_mode"#),
+            (&[(RECORD_KEY, RECORD), ("members/d", TAGGED), ("cairn-gate/b", waiting)], r#"Incomplete("the gate needs 3"#),
+            (
+                &[(RECORD_KEY, RECORD), ("cairn-gate/c", r#"{"unsafe_setting":"c's"}"#), ("cairn-gate/b", "{}")],
+                r#"Incomplete("c's"#,
+            ),
             (&[(RECORD_KEY, "{}")], r#"Err("cannot parse the promotion gate's key"#),
             (&[("config", "")], "Err("),
             (&[], r#"Off("no member has created"#),
             (&[("cairn-gate/b", waiting)], r#"Off("a is silent"#),
             (&[(OFF_KEY, "1")], "promotion-gate enable"),
-            (&[("members/b", ""), ("members/c", "")], "Unsupported("),
+            (&[("members/b", ""), ("members/c", "")], r#"Off("the gate needs 3"#),
             (&[("members/c", ""), (SERVERS_KEY, "{}")], "Off("),
         ];
         for (changes, expected) in cases {

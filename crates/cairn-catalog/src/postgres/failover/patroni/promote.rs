@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Config;
 
+use super::Patroni;
 use super::etcd::{encode, parse_error, row, text};
-use super::{DEFAULT_TTL_SECONDS, Patroni};
 use crate::postgres::connection::address;
 use crate::postgres::gate::Record;
 use crate::postgres::gate_view::{GateView, RECORD_KEY, SERVERS_KEY, VIEWS_FOLDER};
@@ -137,31 +137,9 @@ impl Patroni {
         if keys.json("config")["pause"] == true {
             return Err("Patroni is paused, and promotes no server. Run `patronictl resume` first".to_owned());
         }
-        if situation.record.is_none() {
-            return self.hand_over(&keys, server).await;
-        }
         let request =
             Request::new(situation, server).ok_or("the gate needs exactly three servers, but etcd lists another number")?;
         self.submit(keys, &request).await
-    }
-
-    /// Promotes `server` in a cluster without the gate, by writing its name to the leader key.
-    ///
-    /// Patroni promotes the member that holds the leader lock, whatever its timeline, and moves the key to its own lease. The
-    /// `sync` key is deleted, so that the `pre_promote` script asks for no second server. The new primary writes that key again.
-    async fn hand_over(&self, keys: &Keys, server: &str) -> Result<(), String> {
-        let mut changes = vec![json!({ "requestDeleteRange": { "key": self.key("sync") } })];
-        if keys.leader().is_none() {
-            let lease = self.grant(keys.json("config")["ttl"].as_u64().unwrap_or(DEFAULT_TTL_SECONDS)).await?;
-            changes.push(self.put("leader", server, &lease));
-        }
-        if keys.leader().is_none_or(|leader| leader == server) {
-            self.transact(&[self.has_revision("leader", keys.revision("leader")), self.is_absent(RECORD_KEY)], &changes).await?;
-        }
-        match self.keys().await?.leader() {
-            Some(leader) if leader == server => Ok(()),
-            _ => Err("the leader lock has changed. Preview the promotion again".to_owned()),
-        }
     }
 
     /// Stores the request for an override, and waits for its outcome. If another command's request for the same server is
@@ -185,7 +163,9 @@ impl Patroni {
                 }
                 Some(Request { refusal: Some(refusal), .. }) => return Err(refusal),
                 // The driver deletes the request when it writes the record.
-                None if record.is_some_and(|record| record != request.record && is_overridden_for(&record, server)) => {
+                None if record
+                    .is_some_and(|record| Some(&record) != request.record.as_ref() && is_overridden_for(&record, server)) =>
+                {
                     return Ok(());
                 }
                 None => break,

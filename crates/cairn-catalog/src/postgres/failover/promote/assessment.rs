@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::error::SqlState;
 
-use super::{FULFILLED, Server, Situation, WAIT_MAX, is_approvable, is_overridden_for};
+use super::{FULFILLED, Position, Server, Situation, UNSUPPORTED, WAIT_MAX, is_approvable, is_overridden_for};
 use crate::postgres::connection::{INSTANCE, RawConnection, hosts, resolve_targets, target_for};
+use crate::postgres::failover::holds::holders;
 use crate::postgres::failure::Failure;
-use crate::postgres::{Endpoint, PostgresSettings, ServerInstance, Witness, locks};
+use crate::postgres::{Endpoint, PostgresSettings, ServerInstance, locks};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const HOLDERS: &str = "SELECT DISTINCT server FROM holds WHERE NOT is_accepted";
 
 /// A server that has responded to this gateway.
 #[derive(Debug, Clone)]
@@ -31,6 +32,8 @@ pub struct Assessment {
     pub held: Option<String>,
     /// The servers that have the changes which the held primary lacks, by name, or else by address.
     pub holders: Vec<String>,
+    /// Gateways need a record of approvals, or there is one (P14).
+    pub is_gated: bool,
     pub(super) sightings: Vec<Sighting>,
 }
 
@@ -45,16 +48,32 @@ pub enum Step {
     Promote,
 }
 
-fn witness(settings: &PostgresSettings) -> Result<&dyn Witness, String> {
-    let none = "the gateway has no witness, so it cannot reach the cluster manager. Set patroni.etcd or cloudnativepg.cluster";
-    settings.witness.as_deref().ok_or_else(|| none.to_owned())
+/// What a gateway without a witness knows of the servers. Their addresses serve as their names.
+fn situation_of(sightings: &[Sighting]) -> Situation {
+    let server = |Sighting { endpoint, instance, .. }: &Sighting| Server {
+        name: endpoint.to_string(),
+        is_running: true,
+        position: Some(Position { is_primary: instance.is_primary(), ..Position::default() }),
+        ..Server::default()
+    };
+    let primaries = sightings.iter().filter(|sighting| sighting.instance.is_primary());
+    let held_or_latest = primaries.max_by_key(|sighting| (!sighting.holders.is_empty(), sighting.instance.timeline));
+    let leader = held_or_latest.map(|sighting| sighting.endpoint.to_string());
+    Situation { leader, servers: sightings.iter().map(server).collect(), ..Situation::default() }
 }
 
 impl Assessment {
     /// Reads the witness, and queries every server of the connection string.
     pub async fn read(settings: &PostgresSettings) -> Result<Self, String> {
-        let (situation, sightings) = futures::join!(witness(settings)?.situation(), sightings(settings));
-        let mut assessment = Self { situation: situation?, sightings, ..Self::default() };
+        let (situation, sightings) = if let Some(witness) = &settings.witness {
+            let (situation, sightings) = futures::join!(witness.situation(), sightings(settings));
+            (situation?, sightings)
+        } else {
+            let sightings = sightings(settings).await;
+            (situation_of(&sightings), sightings)
+        };
+        let is_gated = settings.needs_gate() || situation.record.is_some();
+        let mut assessment = Self { situation, is_gated, sightings, ..Self::default() };
         if let Some(held) = assessment.sightings.iter().find(|sighting| !sighting.holders.is_empty()) {
             let servers = &assessment.situation.servers;
             for holder in &held.holders {
@@ -79,8 +98,9 @@ impl Assessment {
         // The witness can lag behind a promotion and behind a crash, so the gateway's own queries decide.
         let mut primaries = self.sightings.iter().map(|sighting| sighting.instance).filter(ServerInstance::is_primary);
         let record = self.situation.record.as_ref();
-        let is_permitted =
-            |primary: ServerInstance| record.is_none_or(|record| record.permits(primary.system, leader, primary.timeline));
+        let is_permitted = |primary: ServerInstance| {
+            record.map_or(!self.is_gated, |record| record.permits(primary.system, leader, primary.timeline))
+        };
         let is_reported = self.server(leader)?.position.is_some_and(|position| position.is_primary);
         if is_reported && primaries.any(is_permitted) { Some(leader.as_str()) } else { None }
     }
@@ -95,17 +115,16 @@ impl Assessment {
             return Ok(Step::EndHold);
         }
         if let Some(primary) = self.primary() {
-            let was_chosen = match record {
-                Some(record) => is_overridden_for(record, name),
-                None => running.is_empty(),
-            };
-            if primary == name && was_chosen {
+            if primary == name && record.as_ref().is_some_and(|record| is_overridden_for(record, name)) {
                 return Ok(Step::Nothing);
             }
             return Err(format!(
                 "{primary} is the primary, and the store waits for no other. To move the primary, use the cluster manager's \
                  switchover. If writes wait, see `cairn admin catalog status`"
             ));
+        }
+        if !self.is_gated {
+            return Err("PostgreSQL's failover is external, so only its cluster manager can promote a server".to_owned());
         }
         if let Some(record) = record
             && !is_overridden_for(record, name)
@@ -134,9 +153,6 @@ impl Assessment {
     /// Takes the step that [`Self::step`] has returned. Returns whether the server is the primary by now.
     pub async fn take(&self, settings: &PostgresSettings, server: &str, step: Step) -> Result<bool, String> {
         match step {
-            // An earlier run of the command may have ended before the promotion, and so without starting the review. With the
-            // gate, the record of approvals starts the review instead.
-            Step::Nothing if self.situation.record.is_none() => self.start_review(settings).await.map(|()| true),
             Step::Nothing => Ok(true),
             Step::EndHold => {
                 let held = self.sightings.iter().find(|sighting| !sighting.holders.is_empty()).ok_or("the hold has ended")?;
@@ -148,12 +164,15 @@ impl Assessment {
 
     async fn promote(&self, settings: &PostgresSettings, server: &str) -> Result<bool, String> {
         let deadline = Instant::now() + WAIT_MAX;
-        match witness(settings)?.promote(&self.situation, server).await {
+        match settings.witness.as_deref().ok_or(UNSUPPORTED)?.promote(&self.situation, server).await {
             Err(refusal) if refusal != FULFILLED => return Err(refusal),
             _ => tracing::warn!(server, "an administrator has chosen the primary, and accepted the loss of the writes it lacks"),
         }
         while Instant::now() < deadline {
-            if let Some(latest) = Self::read(settings).await.ok().filter(|latest| latest.primary() == Some(server)) {
+            // A server that had followed a held primary has its hold too.
+            if let Ok(latest) = Self::read(settings).await
+                && latest.primary().or(latest.held.as_deref()) == Some(server)
+            {
                 return latest.start_review(settings).await.map(|()| true);
             }
             sleep(POLL_INTERVAL).await;
@@ -164,7 +183,8 @@ impl Assessment {
     /// Without a review, a gateway whose own commits have survived would attest the new timeline (P5).
     async fn start_review(&self, settings: &PostgresSettings) -> Result<(), String> {
         let primary = self.sightings.iter().find(|sighting| sighting.instance.is_primary()).ok_or("the primary has stopped")?;
-        commit(settings, primary, &format!("SELECT has_forgotten({})", locks::new_session(settings))).await
+        let end_hold = if primary.holders.is_empty() { "" } else { "SELECT accept_loss();" };
+        commit(settings, primary, &format!("{end_hold} SELECT has_forgotten({})", locks::new_session(settings))).await
     }
 }
 
@@ -177,9 +197,7 @@ async fn sightings(settings: &PostgresSettings) -> Vec<Sighting> {
             let connection = RawConnection::open_in_any_role(settings, &target).await.ok()?;
             let row = connection.client().query_typed_one(&format!("SELECT {INSTANCE}"), &[]).await.ok()?;
             let instance = ServerInstance::of(&row);
-            // The schema of release 0.5.0 lacks the table.
-            let holds = connection.client().query_typed(HOLDERS, &[]).await.unwrap_or_default();
-            let holders = if instance.is_primary() { holds.iter().map(|row| row.get(0)).collect() } else { Vec::new() };
+            let holders = if instance.is_primary() { holders(connection.client()).await.ok()? } else { Vec::new() };
             Some(Sighting { endpoint: target.endpoint, instance, holders })
         })
     });
@@ -207,8 +225,11 @@ async fn commit(settings: &PostgresSettings, primary: &Sighting, statement: &str
     let attempt = async {
         let connection =
             RawConnection::open_instance(settings, target_for(settings, &primary.endpoint)?, primary.instance).await?;
-        connection.client().batch_execute(&format!("SET synchronous_commit = local; {statement}")).await?;
-        Ok::<(), Failure>(())
+        match connection.client().batch_execute(&format!("SET synchronous_commit = local; {statement}")).await {
+            // No gateway has created the schema yet, so nothing can be lost.
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => Ok::<(), Failure>(()),
+            result => Ok(result?),
+        }
     };
     let outcome = timeout(settings.attempt_max(), attempt).await.unwrap_or(Err(Failure::Unknown("it timed out".to_owned())));
     outcome.map_err(|error| format!("cannot record the loss on the primary: {error}. See `cairn admin catalog status`"))

@@ -8,7 +8,7 @@ use crate::postgres::{Endpoint, ServerInstance};
 /// `a` is approved for timeline 2.
 fn record() -> Record<String> {
     let approved = Approval { server: "a".to_owned(), timeline: 2, permit: Permit::Only(1) };
-    Record { system: 7, first_timeline: 1, approved, previous: None, excluded: [None, None] }
+    Record { system: 7, first_timeline: 1, approved, previous: None, excluded: [None, None], is_proved: false }
 }
 
 fn standby(name: &str, timeline: i64) -> WalReport<String> {
@@ -39,7 +39,7 @@ fn assessment(record: Option<Record<String>>, reports: &[WalReport<String>]) -> 
     let leader = reports.iter().find(|report| report.is_primary).map(|report| report.server.clone());
     let servers = ["a", "b", "c"].map(server).to_vec();
     let situation = Situation { record, leader, servers, reports: reports.to_vec(), ..Situation::default() };
-    Assessment { situation, sightings: reports.iter().map(sighting).collect(), ..Assessment::default() }
+    Assessment { situation, is_gated: true, sightings: reports.iter().map(sighting).collect(), ..Assessment::default() }
 }
 
 fn step(assessment: &Assessment, name: &str) -> Result<Step, String> {
@@ -77,7 +77,10 @@ fn either_side_of_a_hold_can_be_chosen() {
     assert_eq!(step(&held, "a"), Ok(Step::EndHold));
     assert_refused(step(&held, "b"), "a must be stopped");
     assert_eq!(step(&assessment(None, &reports[1..]), "b"), Ok(Step::Promote));
-    assert_eq!(step(&assessment(None, &reports[..1]), "a"), Ok(Step::Nothing));
+    assert_eq!(step(&assessment(None, &reports[..1]), "a"), Ok(Step::Promote), "no record permits it");
+    let external = Assessment { is_gated: false, ..held };
+    assert_eq!(step(&external, "a"), Ok(Step::EndHold));
+    assert_refused(step(&external, "b"), "failover is external");
 }
 
 #[test]
@@ -86,16 +89,16 @@ fn a_request_takes_effect_once_and_only_in_its_own_situation() {
     let name = "b".to_owned();
     let request = Request::new(&assessment(Some(record()), &reports).situation, "b").unwrap();
     let time = request.not_after;
-    assert_eq!(request.check(&record(), &reports, time), Ok(()));
-    assert_refused(request.check(&record(), &reports, time + 1), "expired");
-    assert_refused(request.check(&Record { first_timeline: 2, ..record() }, &reports, time), "has changed");
-    assert_refused(request.check(&record(), &[standby("b", 1), standby("c", 1)], time), "still runs on c");
-    assert_refused(request.check(&record(), &[standby("b", 2), standby("c", 2)], time), "without an override");
-    assert_refused(Request { refusal: Some("no".to_owned()), ..request.clone() }.check(&record(), &reports, time), "no");
+    assert_eq!(request.check(Some(&record()), &reports, time), Ok(()));
+    assert_refused(request.check(Some(&record()), &reports, time + 1), "expired");
+    assert_refused(request.check(Some(&Record { first_timeline: 2, ..record() }), &reports, time), "has changed");
+    assert_refused(request.check(Some(&record()), &[standby("b", 1), standby("c", 1)], time), "still runs on c");
+    assert_refused(request.check(Some(&record()), &[standby("b", 2), standby("c", 2)], time), "without an override");
+    assert_refused(Request { refusal: Some("no".to_owned()), ..request.clone() }.check(Some(&record()), &reports, time), "no");
 
     let observation = Observation { candidate: &name, is_fenced: true, has_standing_permits: false, reports: &reports };
     let Decision::Approve(overridden) = gate::decide_override(&observation, request.others.clone()) else { panic!("refused") };
-    assert_refused(request.check(&overridden, &reports, time), FULFILLED);
+    assert_refused(request.check(Some(&overridden), &reports, time), FULFILLED);
     let promoted = assessment(Some(overridden), &[WalReport { is_primary: true, ..standby("b", 2) }]);
     assert_eq!(step(&promoted, "b"), Ok(Step::Nothing));
 }
