@@ -116,13 +116,12 @@ impl Backup {
                 return Err(BackupError::Refused("a restore needs all three zones, and one cannot be opened".to_owned()));
             }
         }
+        // An old format rises when the store is next opened (U1). That records the time, and a restore's clock is the backup's.
         store.raise_format(StoreFormat(*store_format)).await?;
         let numbers = AssignedNumbers { sequence: sequence + MARGINS.sequence, session: session + MARGINS.session };
         let session = storage.session().await?;
         import(Target { store, session: &session }, vec![ImportedRow::Numbers(numbers)]).await?;
         let findings = self.read(Some(store), skips_damage, &mut progress).await?;
-        // Only now, because the rise from an old format depends on the restored buckets (U1).
-        store.raise_format(StoreFormat::OLDEST).await?;
         self.restore_classes(store).await?;
         // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
         storage.change(|catalog| catalog.note_restored()).await?;
