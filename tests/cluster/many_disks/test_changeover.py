@@ -55,9 +55,7 @@ class Changing(Cluster):
 class Changeover(Store):
     def gateway_named(self, name: str) -> Gateway:
         self.metrics = {"geneva": self.free_address()}
-        gateway = Gateway.configured(self, name, self.tables, CAIRN_METRICS_LISTEN=self.metrics["geneva"])
-        gateway.wait_for("serving")
-        return gateway
+        return Gateway.configured(self, name, self.tables, CAIRN_METRICS_LISTEN=self.metrics["geneva"])
 
     def awaiting(self) -> list[str]:
         return [zone["name"] for zone in self.status()["zones"] if zone.get("awaitsTls")]
@@ -81,6 +79,7 @@ class Changeover(Store):
         self.environment["CAIRN_CHUNK_CACHE_SIZE"] = "0"
         eventually("SeaweedFS runs", lambda: all(cluster.is_up() for cluster in clusters))
         self.gateway = self.gateway_named("gateway")
+        self.gateway.wait_for("serving")
         self.gateway.s3.create_bucket(Bucket=BUCKET)
         self.wait_until_healthy()
         self.assertEqual(self.awaiting(), ZONES)
