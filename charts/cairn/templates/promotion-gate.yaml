@@ -26,7 +26,8 @@ spec:
   validations:
     # CEL cannot parse JSON. The operator finds out by a dry run that this expression fits its records.
     - expression: >-
-        variables.holder == '' || (variables.record == '' ? variables.holder in [variables.oldHolder, variables.primary] :
+        variables.holder == '' || (variables.record == '' ?
+        variables.holder == variables.oldHolder || variables.holder == variables.primary :
         variables.record.contains('"approved":{"server":"' + variables.holder + '"'))
       message: the promotion gate has not approved this instance
       reason: Forbidden

@@ -109,5 +109,6 @@ def test_an_existing_postgresql_needs_the_gate_or_a_declaration() -> None:
         ("clusters.postgresql.patroni.etcd={http://etcd:2379}", None),
         ("gateway.environment.CAIRN_POSTGRESQL_REPLICATION=waived", None),
     ]:
-        configuration = render(GETTING_STARTED, EXISTING_POSTGRESQL, f"--set={setting}")["ConfigMap/cairn-gateway"]["data"]["cairn.toml"]
+        resources = render(GETTING_STARTED, EXISTING_POSTGRESQL, f"--set={setting}")
+        configuration = resources["ConfigMap/cairn-gateway"]["data"]["cairn.toml"]
         assert tomllib.loads(configuration)["postgresql"].get("failover") == failover

@@ -91,7 +91,8 @@ def test_without_lookups_the_hook_refuses_changes_that_lose_data(release: Releas
 
 def test_a_new_backup_uses_the_plugin_and_an_existing_one_keeps_its_method(release: Release) -> None:
     key = "clusters.cloudNativePG.backup"
-    backup = f"--set={key}.destination=s3://backups,{key}.credentialsSecret=key,clusters.cloudNativePG.spec.imageName=postgresql:18"
+    image = "clusters.cloudNativePG.spec.imageName=postgresql:18"
+    backup = f"--set={key}.destination=s3://backups,{key}.credentialsSecret=key,{image}"
     with pytest.raises(RefusedError, match="lacks the Barman Cloud plugin"):
         release.helm("install", backup, "--dry-run=server")
     with pytest.raises(RefusedError, match=r"backup\.method=plugin"):

@@ -4,10 +4,9 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-import release
 import zone_tls
 from client import BUCKET
-from commands import CONTROL_PLANE, WAIT_SECONDS, ZONES, get, kubectl, report, run
+from commands import CONTROL_PLANE, NAMESPACE, WAIT_SECONDS, ZONES, apply, get, kubectl, report, run
 from harness import eventually
 from node import Node
 from scenario import (
@@ -209,7 +208,9 @@ class Gate(Scenario):
         self.assert_readable("before-the-override")
         self.write()
         self.assertTrue(catalog_status()["mayLack"], "an override needs a review (P5)")
-        kubectl("delete validatingadmissionpolicybindings --selector=app.kubernetes.io/instance=cairn")
+        binding = get(f"validatingadmissionpolicybinding/{NAMESPACE}.cairn-promotion-gate")
+        kubectl(f"delete validatingadmissionpolicybinding/{binding['metadata']['name']}")
         eventually("no gateway has a lease", lambda: metric("cairn_catalog_has_primary") == [0, 0, 0], 60)
-        run("helm", "upgrade", "cairn", release.CHART, "--reuse-values")
+        apply(binding | {"metadata": {"name": binding["metadata"]["name"]}})
+        eventually("there is a new record", record, 120)
         self.write()

@@ -79,7 +79,8 @@ def wait_until_all_follow() -> None:
 def blocked(pod: Any, address: str, port: int) -> Iterator[None]:
     """The pod's node resets the pod's connections to this port."""
     iptables = "nsenter", "--net", f"--target={node_of(pod).pid}", "iptables", "--wait"
-    arguments = f"FORWARD -s {pod['status']['podIP']} -d {address} -p tcp --dport {port} -j REJECT --reject-with tcp-reset".split()
+    rule = f"FORWARD -s {pod['status']['podIP']} -d {address} -p tcp --dport {port}"
+    arguments = f"{rule} -j REJECT --reject-with tcp-reset".split()
     run(*iptables, "--insert", *arguments)
     try:
         yield

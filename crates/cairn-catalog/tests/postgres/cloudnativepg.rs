@@ -336,13 +336,13 @@ async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted()
     })
     .await;
 
-    let has_space =
-        async || standby.query_one("SELECT cloudnativepg.has_wal_space()", &[]).await.expect("a row").get::<_, bool>(0);
-    assert!(has_space().await);
+    // A query can fail while the standby replays the replacement of the function.
+    let has_space = async || standby.query_one("SELECT cloudnativepg.has_wal_space()", &[]).await.ok().map(|row| row.get(0));
+    assert_eq!(has_space().await, Some(true));
     // No volume has room for this many segments.
     let insatiable = script.replace("2 * pg_size_bytes", "10000000000 * pg_size_bytes");
     cluster.servers[0].connect().await.batch_execute(&insatiable).await.expect("the chart's function");
-    WAIT.until("a full volume", async || !has_space().await).await;
+    WAIT.until("a full volume", async || has_space().await == Some(false)).await;
 
     // Like the kernel of a hung node, it accepts connections and never responds.
     let hung = TcpListener::bind("127.0.0.1:0").await.expect("a port");
