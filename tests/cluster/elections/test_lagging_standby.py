@@ -1,5 +1,6 @@
 """One standby lacks acknowledged writes, and an election follows. No write may be lost, and the store must resume unaided."""
 
+import json
 import time
 
 from harness import Machine, eventually
@@ -42,11 +43,13 @@ class LaggingStandby(Machine):
         self.assert_kept_by(lucerne, gland)
 
     def test_a_switchover_asks_the_old_primary(self) -> None:
-        """Patroni drops lucerne from its quorum, and then takes gland for a safe candidate."""
+        """Patroni 4 drops lucerne from its quorum, and then takes gland for a safe candidate."""
         geneva, gland, lucerne = self.write_without_gland()
         lucerne.lose()
         lucerne.expire()
-        self.cluster.hurry("only gland is in the quorum", lambda: self.cluster.quorum() == {gland.name})
+        self.cluster.hurry("lucerne is dropped", lambda: geneva.sql("SHOW synchronous_standby_names") == "ANY 1 (gland)")
+        # Patroni 5 would write this only after gland has caught up.
+        self.cluster.etcd.put("sync", json.dumps({"leader": geneva.name, "quorum": 0, "sync_standby": gland.name}))
         self.cluster.switch_over()
         geneva.wait_for_log("received fast shutdown request")
         # The shutdown waits for the stalled stream.
