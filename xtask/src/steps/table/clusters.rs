@@ -239,7 +239,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "hosts-upgrade",
-        what: "hosts are upgraded from the latest release as documented, and no request fails",
+        what: "hosts are upgraded from the latest release and rolled back as documented, and no request fails",
         tier: Tier::Release,
         seconds: 1800,
         cpu_seconds: 1400,
