@@ -122,7 +122,8 @@ class Policies(Importing):
                 except ClientError as error:
                     self.assertEqual(error.response["Error"]["Code"], "MalformedPolicy")
         self.admin(f"remote add old --s3 {source.url}")
-        plan = {bucket["bucket"]: " ".join(bucket["notes"]) for bucket in self.gateway.admin("import start old --dry-run")["items"]}
+        planned = self.gateway.admin("import start old --dry-run")["items"]
+        plan = {bucket["bucket"]: " ".join(bucket["notes"]) for bucket in planned}
         for command in ["start", "switch", "wait"]:
             self.admin(f"import {command} old")
 

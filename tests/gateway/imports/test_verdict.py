@@ -227,7 +227,8 @@ class Verdict(Importing):
         }
         for kind, document in documents.items():
             (self.directory / kind).write_text(document)
-            self.admin("lifecycle set busy --rules lifecycle --apply" if kind == "lifecycle" else f"bucket set busy --{kind} {kind}")
+            setter = "lifecycle set busy --apply --rules" if kind == "lifecycle" else f"bucket set busy --{kind}"
+            self.admin(f"{setter} {kind}")
         self.assertEqual(new.get_bucket_lifecycle_configuration(Bucket="busy")["Rules"], [rule])
         self.assertLess(preflight(f"{self.url}/busy/a"), 300)
         new.put_object(**upload)

@@ -219,7 +219,8 @@ class Benchmark(Provider):
             result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 1 get")
             return result["requests"] / result["seconds"]
 
-        ratios = [rate("--requests 10000000 --bandwidth 100GB") / rate("--requests none --bandwidth none") for _ in range(COST_ROUNDS)]
+        unlimited = "--requests none --bandwidth none"
+        ratios = [rate("--requests 10000000 --bandwidth 100GB") / rate(unlimited) for _ in range(COST_ROUNDS)]
         print(
             f"4 KiB GET under four limits that are not reached: {statistics.median(ratios):.3f} of the rate without", flush=True
         )

@@ -14,7 +14,10 @@ FORM = {"Content-Type": "multipart/form-data; boundary=b"}
 class Limits(Provider):
     def requests(self, acme: Tenant, other: Tenant) -> None:
         url = acme.url(self.gateway, "small")
-        for limit, shown in [("tenant set acme", r"Requests per second +2\n"), ("bucket set data --tenant acme", " 2 requests/s")]:
+        for limit, shown in [
+            ("tenant set acme", r"Requests per second +2\n"),
+            ("bucket set data --tenant acme", " 2 requests/s"),
+        ]:
             self.assertRegex(self.admin(f"{limit} --requests 2/s"), shown)
             started = time.monotonic()
             with Flood([url] * 4) as flood:

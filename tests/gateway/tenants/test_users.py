@@ -180,7 +180,8 @@ class Users(Provider):
         self.refused("user show u", "Check the tenant")
         # An update keeps the version to which the administrator has just gone back.
         for number in range(2, 7):
-            (self.directory / "next.json").write_text(self.admin("policy show p --document --version-id v1 --tenant cli").replace("Hidden", f"S{number}"))
+            first = self.admin("policy show p --document --version-id v1 --tenant cli")
+            (self.directory / "next.json").write_text(first.replace("Hidden", f"S{number}"))
             self.admin("policy set p --default-version v1 --tenant cli")
             self.admin("policy update p next.json --tenant cli")
         versions = self.gateway.admin("policy show p --tenant cli")["documents"]
