@@ -229,11 +229,12 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "many-disks",
-        what: "writes and rebuilds use all volume servers of a zone, and slow servers are avoided and named",
+        what: "writes and rebuilds use all volume servers, slow ones are avoided and named, and zones change over to TLS",
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
             "tests/cluster/many_disks/",
+            "crates/cairn/src/tls",
             "crates/cairn-engines/src/clustered/volume_servers.rs",
             "crates/cairn/src/doctor/hardware/",
             "tests/cluster/zone_faults/zones.py",
@@ -242,7 +243,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-zone/src/seaweedfs/",
         ],
         needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &STRACE],
-        seconds: 400,
+        seconds: 510,
         cpu_seconds: 150,
         minutes_max: 30,
         run: |context| run(context, all(&["cluster/many_disks"], 1)),
