@@ -1,6 +1,7 @@
 //! The Secrets whose values the Helm chart generates in the cluster (ADR 116).
 //!
-//! [`Generator::provide`] overwrites no value. Every write is conditional on what was read, so several runs at once agree on one set of values.
+//! [`Generator::provide`] overwrites no value. Every write is conditional on what was read, so several runs at once agree on one
+//! set of values.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Keeps the certificates of the chart's SeaweedFS clusters, and follows each zone's changeover to TLS (ADR 124).
 //!
-//! Every replica of the operator runs this module. Each write is conditional on what was read, and each deletion on the pod's UID.
+//! Every replica of the operator runs this module. Each write is conditional on what was read, and each deletion on a UID.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -149,8 +149,9 @@ mod tests {
             let has = |word: &str| words.contains(&word);
             let labels = json!({ "cairn/zone": words[0], "cairn/role": words[1] });
             let secret = if has("tls") { words[0] } else { "other" };
+            let deleted = has("deleted").then_some("2027-01-01T00:00:00Z");
             serde_json::from_value(json!({
-                "metadata": { "name": text, "labels": labels, "deletionTimestamp": has("deleted").then_some("2027-01-01T00:00:00Z") },
+                "metadata": { "name": text, "labels": labels, "deletionTimestamp": deleted },
                 "spec": { "containers": [], "volumes": [{ "name": "any", "secret": { "secretName": secret } }] },
                 "status": { "conditions": [{ "type": "Ready", "status": if has("unready") { "False" } else { "True" } }] },
             }))
