@@ -33,6 +33,8 @@ use crate::zone_tls;
 
 /// Concurrent reconciles per watch. Each named namespace has its own watch.
 const CONCURRENCY: u16 = 16;
+/// How often a waiting operator looks for the CRD.
+const CRD_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The operator's configuration.
 #[derive(Debug, Clone)]
@@ -76,18 +78,27 @@ pub struct OperatorError(pub String);
 ///
 /// # Errors
 /// Fails if a startup request to the API server fails, if the CRD is missing, if another API server serves the group, or if the
-/// Lease is lost.
+/// Lease is lost. An operator that the store depends on waits for the CRD instead.
 pub async fn run(settings: Settings, gateway: Gateway, stop: impl Future<Output = ()> + Send) -> Result<(), OperatorError> {
     let client = connect().await?;
+    let is_essential = settings.catalog.is_some() || settings.seaweedfs.is_some();
     let failover = settings.catalog.map(|catalog| Failover::new(client.clone(), catalog, Arc::clone(&settings.metrics)));
     let _failover = failover.map(|failover| OwnedTask(spawn_essential("early failover", failover.run())));
     let _zone_tls = settings.seaweedfs.map(|(clusters, issue)| {
         OwnedTask(spawn_essential("TLS of the zones", zone_tls::run(client.clone(), clusters, issue, settings.identity.clone())))
     });
-    check_crd(&client, &settings.group).await?;
+    let mut stop = std::pin::pin!(stop);
+    while let Err(error) = check_crd(&client, &settings.group).await {
+        if !is_essential {
+            return Err(error);
+        }
+        tracing::error!(%error, "cannot reconcile Buckets; the operator only looks after the store until that is corrected");
+        if tokio::time::timeout(CRD_INTERVAL, &mut stop).await.is_ok() {
+            return Ok(());
+        }
+    }
     let tenants = Tenants::of_cluster(&client, settings.cluster, &settings.group).await?;
     let mut election = Election::new(client.clone(), &settings.lease, settings.identity.clone());
-    let mut stop = std::pin::pin!(stop);
     tokio::select! {
         () = election.acquire() => {}
         () = &mut stop => return Ok(()),
