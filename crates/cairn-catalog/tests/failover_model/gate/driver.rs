@@ -98,10 +98,10 @@ pub fn to_write(decision: Decision<Name>) -> Option<(Record<Name>, bool)> {
 
 /// `pre_promote` lets only the incarnation that ran it promote. A standing permit takes effect in [`Action::Admit`].
 pub fn write(state: &mut GateModelState, record: Record<Name>, is_approval: bool) {
-    if !state.has_record {
+    if record.is_proved && record.excluded != [None; 2] {
         // A server can follow the excluded one between its report and this write.
-        let has_moved_on =
-            |name: &Name| !record.excludes(name) && i64::from(state[*name].newest_timeline) > record.first_timeline;
+        let reported = if state.has_record { record.approved.timeline } else { record.first_timeline };
+        let has_moved_on = |name: &Name| !record.excludes(name) && i64::from(state[*name].newest_timeline) > reported;
         state.has_followed_excluded |= NAMES.iter().any(has_moved_on);
     }
     state.record = record;

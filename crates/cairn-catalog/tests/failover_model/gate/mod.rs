@@ -216,7 +216,7 @@ mod without {
 
     #[test]
     fn a_record_for_every_lease_election_and_rewind() {
-        Scenario::patroni(&[LostRecord]).without(Condition::LeasesNeedRecord).find(|_, state| state.has_lost_write());
+        Scenario::cloudnativepg(&[LostRecord]).without(Condition::LeasesNeedRecord).find(|_, state| state.has_lost_write());
         Scenario::cloudnativepg(&[LostRecord]).without(Condition::ElectionsNeedRecord).find(|_, state| state.has_lost_write());
         Scenario::patroni(&[LostRecord]).without(Condition::RewindsNeedRecord).find(|_, state| state.has_lost_write());
     }
