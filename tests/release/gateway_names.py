@@ -102,7 +102,7 @@ def main() -> None:
     Path("service.key.pem").chmod(0o600)
     options = {
         "CAIRN_LISTEN": S3,
-        "CAIRN_ADMIN_LISTEN": HEALTH,
+        "CAIRN_HEALTH_LISTEN": HEALTH,
         "CAIRN_METRICS_LISTEN": METRICS,
         "CAIRN_ADMIN_API_LISTEN": ADMIN_API,
         "CAIRN_CONSOLE_LISTEN": CONSOLE,
