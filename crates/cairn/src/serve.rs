@@ -1,7 +1,7 @@
 //! `cairn serve`: builds the gateway in order, and stops it.
 //!
-//! The stages are [`configure`], [`listen`], [`open`], [`serve`] and [`stop`], and each returns what the later ones need. The admin
-//! API, the health checks and the metrics respond from [`listen`] on, because opening the store can take any time.
+//! The stages are [`configure`], [`listen`], [`open`], [`serve`] and [`stop`], and each returns what the later ones need. The
+//! admin API, the health checks and the metrics respond from [`listen`] on, because opening the store can take any time.
 
 use std::net::SocketAddr;
 use std::path::Path;

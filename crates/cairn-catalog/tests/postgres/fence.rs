@@ -79,7 +79,8 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss(), "deleting lanes must not look like lost commits (P5)");
 }
 
-/// U1: an old store rises only once its gateways have stopped. The previous release can then join, until the upgrade is finalized.
+/// U1: an old store rises only once its gateways have stopped. The previous release can then join, until the upgrade is
+/// finalized.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn an_old_store_is_migrated_only_without_its_gateways() {

@@ -110,7 +110,8 @@ impl Engines {
             let opening = async {
                 let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await?;
                 let catalog = Arc::new(LogCatalog::new(machine));
-                // A catalog without tenants is new. It gets its format from the gateway, the restore or the migration that fills it.
+                // A catalog without tenants is new. It gets its format from the gateway, the restore or the migration that fills
+                // it.
                 if !catalog.list_tenants(ListAfter { after: None, limit: 1 }).await?.entries.is_empty() {
                     catalog.migrate_format().await?;
                 }

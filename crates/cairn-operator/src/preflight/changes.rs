@@ -154,8 +154,8 @@ fn major_version(catalog: &Catalog, found: &Found) -> Option<String> {
     })
 }
 
-/// Only a store that already has CloudNativePG's deprecated built-in backup gets it without naming it. The backup reporter shows the
-/// method of a Cluster that is suspended or lost.
+/// Only a store that already has CloudNativePG's deprecated built-in backup gets it without naming it. The backup reporter shows
+/// the method of a Cluster that is suspended or lost.
 fn backup_method(catalog: &Catalog, found: &Found) -> Option<String> {
     let cluster = if found.cluster.is_null() { &found.replaced_cluster } else { &found.cluster };
     let reporter = found.deployments.iter().find(|workload| label(workload, "app.kubernetes.io/component") == Some("backup"));

@@ -474,8 +474,8 @@ fn crash(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     brief.expect(suite, &object, ORIGIN, 403).map(drop)
 }
 
-/// Runs an operator against a second gateway, which serves the frozen store of format 1. The keys that it issues before the upgrade
-/// is finalized must stay its own (U3).
+/// Runs an operator against a second gateway, which serves the frozen store of format 1. The keys that it issues before the
+/// upgrade is finalized must stay its own (U3).
 fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let directory = suite.directory("old")?;
     let archive = suite.context.workspace.root().join("tests/fixtures/format-1/embedded.tar.xz");

@@ -211,7 +211,7 @@ pub const STEPS: &[Step] = &[
             "docs/operations/recover-one-machine.md",
             "docs/tools/opentofu.md",
             "crates/cairn/src/admin/",
-            "crates/cairn/src/cli.rs",
+            "crates/cairn/src/cli",
             "crates/cairn-admin-",
         ],
         needs: e2e::guides::GUIDE_TOOLS,
