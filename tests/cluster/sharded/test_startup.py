@@ -112,3 +112,11 @@ def test_a_gateway_does_not_start_without_a_database_that_has_not_joined(store: 
         throughout("the gateway has not started", lambda: "Press Ctrl-C" not in gateway.output(), 5)
     finally:
         gateway.kill()
+
+
+def test_the_status_shows_the_time_lag_of_an_additional_database(store: Store) -> None:
+    store.gateway.stop()
+    store.sql(1, "UPDATE cairn.clock SET catalog_ms = catalog_ms - 2 * 3600 * 1000")
+    store.serve()
+    store.wait_for_database(1)
+    assert store.gateway.admin("zone", "status")["catalogTimeLagSeconds"] == pytest.approx(2 * 3600, abs=600)

@@ -7,15 +7,15 @@ use std::time::Duration;
 use cairn_catalog::ListIncomplete;
 use cairn_store::Store;
 use cairn_store::jobs::repair;
-use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
+use cairn_types::{Now, ZoneIndex};
 use cairn_zone::Zone as _;
 use cairn_zone::disk_health::Operation;
 
 use super::losses;
 use crate::error::ApiResult;
 use crate::health::why_not_ready;
-use crate::lookup::now;
+use crate::lookup::wall_time;
 use crate::routes::Routes;
 use crate::{Admin, Database, space};
 use cairn_admin_api::{self as api, DataState, ZonePhase, endpoints};
@@ -270,7 +270,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
     let verdict = database.store.replicator().verdict_within(wait);
     let wrong_versions = database.audits.wrong_versions(wait);
     let (mut backlog, verdict, wrong_versions, catalog_time_lag_seconds) =
-        tokio::join!(backlog(database, wait), verdict, wrong_versions, catalog_time_lag(admin, wait));
+        tokio::join!(backlog(database, wait), verdict, wrong_versions, catalog_time_lag(database, wait));
     if verdict.is_healthy()
         && verdict.has_losses
         && let Some(backlog) = &mut backlog
@@ -326,9 +326,10 @@ fn mark_rebuilding(database: &Database, zones: &mut [api::Zone], backlog: Backlo
     }
 }
 
-/// How many seconds catalog time is behind the wall clock (T1).
-async fn catalog_time_lag(admin: &Admin, wait: Duration) -> Option<i64> {
-    let now = tokio::time::timeout(wait, now(admin.services().ok()?)).await.ok()?.ok()?;
+/// How many seconds the database's catalog time is behind the wall clock (T1).
+async fn catalog_time_lag(database: &Database, wait: Duration) -> Option<i64> {
+    let catalog = tokio::time::timeout(wait, database.catalog.time()).await.ok()?.ok()?;
+    let now = Now { catalog, wall: wall_time() };
     Some(now.lag().as_secs().cast_signed() - now.lead().as_secs().cast_signed())
 }
 
