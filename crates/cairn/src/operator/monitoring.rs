@@ -88,11 +88,9 @@ impl Monitored for Metrics {
             exposition.single(&CLONES, self.clones.get());
             let report = self.cloudnativepg.lock().clone();
             let mut risks = exposition.family(&RISKS);
-            for (risk, applies) in [
-                ("failover_quorum", report.lacks_quorum_fix()),
-                ("one_zone", report.is_in_one_zone()),
-                ("plugin", report.is_blocked),
-            ] {
+            for (risk, applies) in
+                [("failover_quorum", report.is_too_old()), ("one_zone", report.is_in_one_zone()), ("plugin", report.is_blocked)]
+            {
                 if let Some(applies) = applies {
                     risks.sample(&[risk], u64::from(applies));
                 }
