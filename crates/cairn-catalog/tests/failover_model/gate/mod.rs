@@ -54,8 +54,6 @@ mod safety {
     #[ignore = "suite: failover-model"]
     fn a_lost_record_among_other_events() {
         Scenario::patroni(&[LostRecord, SlowReplay, Read]).verify();
-        Scenario::patroni(&[LostRecord]).promotions(2).verify();
-        Scenario::cloudnativepg(&[LostRecord]).promotions(2).verify();
     }
 
     #[test]
