@@ -51,7 +51,7 @@ class Audit(Machine):
         eventually("each chunk is counted once", lambda: chunks_audited(first) + chunks_audited(second) == len(KEYS))
         self.assertNotIn(0, [chunks_audited(first), chunks_audited(second)])
 
-        first.admin("data-audit start --no-wait --bandwidth 1KB")
+        first.admin("data-audit start --no-wait --bandwidth 1KiB")
         self.assertEqual(second.admin("data-audit stop")["state"], "stopped")
         self.assertEqual(report(first)["state"], "stopped")
 
@@ -63,7 +63,7 @@ class Audit(Machine):
         self.assert_complete(report(second))
 
     def test_a_restored_catalog_hides_unreferenced_copies_until_its_review(self) -> None:
-        self.first.admin("data-audit start --no-wait --bandwidth 1KB")
+        self.first.admin("data-audit start --no-wait --bandwidth 1KiB")
         self.output(f"pg_dump '{self.catalog}' > dump.sql")
         self.first.admin("data-audit stop")
         # The dump lacks one object, and has another whose chunk is gone.

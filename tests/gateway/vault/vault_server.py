@@ -78,8 +78,8 @@ class Vault:
         return f"--vault-address {self.address} --vault-ca ca.pem --vault-token-file {token}-token"
 
     def master_key(self, command: str) -> str:
-        """Runs `cairn master-key` as an administrator."""
-        return self.machine.output(f"cairn master-key {command} {self.options('admin')}")
+        """Runs `cairn master-key-file` as an administrator."""
+        return self.machine.output(f"cairn master-key-file {command} {self.options('admin')}")
 
     def keys_of(self, file: str) -> list[bytes]:
         """Unwraps a master key file without Cairn."""
