@@ -139,7 +139,7 @@ CALLS = [
     Call("POST zones/geneva/drain", {"server": "$volume_server"}),
     Call("POST zones/geneva/replace", {}),
     Call("POST zones/geneva/replace-missing", {}),
-    Call("POST zones/geneva/abandon-volumes --apply", {"volumes": [1], "dryRun": True}),
+    Call("POST zones/geneva/give-up-volumes", {"volumes": [1], "dryRun": True}),
     Call("POST catalog/promote", {"database": 0}),
     Call("POST catalog/reviewed", {"database": 0, "generation": "$generation"}),
     Call("POST backup", {"directory": "unused"}),
