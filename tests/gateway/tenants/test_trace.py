@@ -208,7 +208,7 @@ class Traces(Provider):
             response.read(3 * size)
             response.close()
             connection.connection.close()
-            serving.admin(f"{command} --none")
+            serving.admin(f"{command} --bandwidth none")
             (last,) = (request["http"] for request in trace.requests())
             self.assertEqual((last["limit"], last["outcome"]), ({"name": name, "perSecond": size}, "broken off"))
             self.assertGreater(last["waits"]["rateLimitMs"], 1000, last)
