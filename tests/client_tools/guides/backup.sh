@@ -7,7 +7,7 @@ start_store() {
     setsid cairn serve --data "$1" --listen 127.0.0.1:0 --console-listen off > serve.log 2>&1 &
     echo $! > gateway.pid
     cairn admin --data "$1" zone wait --timeout 2m
-    cairn admin --data "$1" audit
+    cairn admin --data "$1" data-audit start
 }
 
 # The gateway may be the child of an earlier shell, so this waits for the lock of its data directory.

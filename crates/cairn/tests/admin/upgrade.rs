@@ -14,7 +14,7 @@ fn a_new_store_is_finalized_and_finalizing_is_idempotent() {
         "format": latest, "latestFormat": latest, "finalized": true, "canRollBack": false, "olderGateways": false,
         "databases": [{ "database": 0, "format": latest, "oldestAllowedFormat": latest, "olderGateways": false }],
     });
-    for command in ["status", "finalize", "finalize", "status"] {
+    for command in ["status", "finalize-format --apply", "finalize-format --apply", "status"] {
         assert_eq!(service.json(&format!("upgrade {command}")), expected, "{command}");
     }
     assert!(service.text("upgrade status").ends_with("The upgrade is finalized.\n"));
