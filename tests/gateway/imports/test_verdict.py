@@ -271,7 +271,7 @@ class Verdict(Importing):
         fill(old, "files", "deleted", *keys)
         old.put_object(Bucket="files", Key="data/1", Body=b"typed", ContentType="a/b", Metadata={"color": "red"})
         self.output(f"cairn admin --data new remote add old --s3 {source.url}", **key)
-        for command in ["plan", "start", "wait"]:
+        for command in ["start --dry-run", "start", "wait"]:
             self.admin(f"import {command} old")
         old.delete_object(Bucket="files", Key="deleted")
         self.admin("import switch old")

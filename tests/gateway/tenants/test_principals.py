@@ -151,7 +151,7 @@ class Principals(Provider):
             self.admin(f"user set {name} --name {user.name} --tenant acme")
         elif choice < 0.85:
             user.has_full_access ^= True
-            self.admin(f"user {'attach' if user.has_full_access else 'detach'} {name} {FULL_ACCESS} --tenant acme")
+            self.admin(f"user set {name} --{'attach' if user.has_full_access else 'detach'} {FULL_ACCESS} --tenant acme")
         else:
             self.delete_user(name)
             del model.users[name]
