@@ -11,7 +11,8 @@ class WrongObjects(Faults):
     def test_the_audit_names_what_a_rehearsed_migration_has_damaged(self) -> None:
         store = thaw(Store(self)).start()
         store.wait()
-        self.assertIn("does not compare objects with their checksums", store.admin("data-audit status"))
+        # The store's last audit has compared no contents, so its verdict is discarded.
+        self.assert_fails(store.run("data-audit status"), "no audit has run yet")
 
         result = store.run(AUDIT)
         self.assert_fails(result, "PROBLEMS FOUND", "5 objects may return other bytes than were stored")
