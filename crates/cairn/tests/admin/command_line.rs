@@ -5,7 +5,7 @@ use std::process::Command;
 
 use cairn_testkit::s3_client::{S3Request, path};
 
-use crate::common::Outcome;
+use crate::common::{Outcome, isolated};
 use crate::service::{CAIRN, Service, cairn, status};
 
 fn run(arguments: &[&str]) -> Outcome {
@@ -66,7 +66,7 @@ fn progress_is_redrawn_only_on_a_terminal() {
     let wait = |options: &str| {
         // `script` runs the command on a pseudo-terminal. Without a gateway, the command waits for one.
         let line = format!("\"$PROGRAM\" admin --data . zone wait --timeout 1ms {options}");
-        let mut script = Command::new("script");
+        let mut script = isolated("script", directory.path());
         script.args(["--quiet", "--command", &line, "/dev/null"]).current_dir(&directory);
         Outcome::of(script.env_remove("NO_COLOR").envs([("PROGRAM", CAIRN), ("TERM", "xterm"), ("SHELL", "/bin/sh")])).output
     };

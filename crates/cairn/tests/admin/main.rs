@@ -278,7 +278,7 @@ async fn another_user_may_not_administer() {
     for open in [outside.path(), service.data.parent().unwrap(), &service.data, &socket] {
         std::fs::set_permissions(open, std::fs::Permissions::from_mode(0o777)).unwrap();
     }
-    let mut command = std::process::Command::new(binary);
+    let mut command = common::isolated(binary, outside.path());
     command.args(["admin", "key", "create", "--root", "--data"]).arg(&service.data).uid(65534).gid(65534);
     let outcome = Outcome::of(&mut command);
     assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
