@@ -316,7 +316,7 @@ fn every_database_needs_a_witness_or_external_failover() {
                 assert_eq!([&settings.database, &settings.additional[0]].map(|database| database.postgres.needs_gate()), gates);
             }
             (Err(error), Err(start)) => {
-                assert!(error.0.starts_with(start) && error.0.contains("failover to external"), "{error}")
+                assert!(error.0.starts_with(start) && error.0.contains("failover to external"), "{error}");
             }
             _ => panic!("expected {expected:?} for {file}"),
         }
