@@ -84,10 +84,10 @@ def postgresql_starts() -> Iterator[dict[str, set[str]]]:
         thread.join()
 
 
-def doctor() -> str:
-    """Its exit status also reflects the findings about this small cluster."""
+def ask(gateway: str, command: str) -> str:
+    """The output of a command whose exit status also reflects its findings."""
     try:
-        return kubectl("exec deployment/cairn-geneva -- cairn doctor")
+        return kubectl(f"exec {gateway} -- cairn {command}")
     except CommandError as error:
         return str(error)
 
@@ -144,9 +144,7 @@ class Upgrade(Restoring):
             with self.assertRaisesRegex(CommandError, "immediateShutdownTimeout"):
                 apply_unchecked(options)
             for pod in eventually("each zone has a new gateway", lambda: new_gateways(gateways), 120):
-                eventually(
-                    f"{pod} says why it waits", lambda pod=pod: "needs CloudNativePG 1.31" in kubectl(f"logs {pod}"), WAIT_SECONDS
-                )
+                eventually("it says why it waits", lambda pod=pod: "needs CloudNativePG 1.31" in ask(pod, "status"), WAIT_SECONDS)
             self.write()
             self.assertEqual({pod for pod in gateway_names() if is_ready(get(f"pod/{pod}"))}, gateways)
             with self.assertRaisesRegex(CommandError, "has not approved this instance"):
@@ -169,7 +167,7 @@ class Upgrade(Restoring):
         restarts = [len(starts[zone]) - 1 for zone in ZONES]
         report(f"measured: helm upgrade; restarts of each PostgreSQL instance: {restarts}")
         self.assertLessEqual(set(restarts), {0, 1})
-        self.assertNotIn("cloudnativepg.request_rewind", doctor())
+        self.assertNotIn("cloudnativepg.request_rewind", ask("deployment/cairn-geneva", "doctor"))
 
     def test_from_0_7_0(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""
