@@ -11,7 +11,7 @@ use cairn_catalog::embedded::keyvalue::model::Model;
 use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, Position, Snapshot, Table, Write};
 use cairn_catalog::embedded::log::writes::encoded_length;
 use cairn_catalog::state::reader::RowIterator;
-use cairn_catalog::state::tables::{CURRENT, NONCURRENT, current_key, noncurrent_key};
+use cairn_catalog::state::tables::{CURRENT, HISTORY_STARTS, NONCURRENT, current_key, noncurrent_key};
 use cairn_catalog::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, run_query, sequence};
 use cairn_catalog::{
     CatalogResult, DeleteTarget, DeleteVersions, GetVersion, Limits, ListEntry, ListObjects, ListPosition, ListScope,
@@ -49,12 +49,13 @@ impl StateReader for Counted {
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RowIterator<'_> {
         self.seeks.set(self.seeks.get() + 1);
-        self.scans.set(self.scans.get() + 1);
+        // Each deletion by ID looks up its bucket's row of that table, which passes no version.
+        self.scans.set(self.scans.get() + usize::from(table != HISTORY_STARTS));
         Box::new(StateReader::range(&self.snapshot, table, from, to).inspect(|_| self.rows.set(self.rows.get() + 1)))
     }
 
     fn skip_to(&self, table: Table, from: &[u8], to: Bound<&[u8]>) -> RowIterator<'_> {
-        self.skips.set(self.skips.get() + 1);
+        self.skips.set(self.skips.get() + usize::from(table != HISTORY_STARTS));
         self.range(table, Bound::Included(from), to)
     }
 }

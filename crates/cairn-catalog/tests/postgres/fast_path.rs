@@ -60,6 +60,9 @@ impl Twins {
 
     /// Creates three buckets in both catalogs. Returns once the fast path knows the zones' incarnations.
     async fn populate(&self) -> [World<'_>; 3] {
+        for catalog in [&self.fast, &self.reference] {
+            catalog.catalog.migrate_format().await.unwrap();
+        }
         let populate = async |catalog| {
             let world = World::new(catalog).await;
             let second = world.in_bucket(world.make_bucket("second", Versioning::Enabled).await);
@@ -199,9 +202,6 @@ async fn agrees_with_the_state_machine() {
         let worlds = twins.populate().await;
         let mut sources = Vec::<SourceVersion>::new();
         let mut uploads = Vec::<(UploadName, Vec<ListedPart>)>::new();
-        for catalog in [&twins.fast, &twins.reference] {
-            catalog.catalog.migrate_format().await.unwrap();
-        }
         for step in 0..400 {
             if step == 20 {
                 twins.raise_format().await;

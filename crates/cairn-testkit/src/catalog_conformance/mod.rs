@@ -84,6 +84,10 @@ macro_rules! run {
         $({
             let subject = $make().await;
             tracing::debug!(test = concat!(stringify!($module), "::", stringify!($test)));
+            // A gateway raises the format before it writes. These modules test that step, or copy rows.
+            if !["changes", "migration", "upgrade"].contains(&stringify!($module)) {
+                subject.catalog().migrate_format().await.expect("the oldest supported format");
+            }
             $module::$test(&World::new(&*subject).await).await;
             subject.close().await;
         })*

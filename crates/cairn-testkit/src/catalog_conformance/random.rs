@@ -543,7 +543,9 @@ impl Run<'_> {
                 Err(error) => panic!("{error}"),
             }
         }
-        assert_eq!(self.world.catalog.usage(self.world.bucket).await, Ok(self.model.usage()));
+        // The model counts no text. `metering::count_the_text_of_each_row` tests that.
+        let usage = self.world.catalog.usage(self.world.bucket).await.unwrap();
+        assert_eq!(cairn_types::records::UsageRecord { text_bytes: 0, ..usage }, self.model.usage());
         self.compare_blobs().await;
     }
 
