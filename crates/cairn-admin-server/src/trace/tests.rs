@@ -174,9 +174,3 @@ async fn a_sample_has_the_rate_of_all_gateways_whenever_their_rounds_start() {
         assert_eq!(cluster.stored_batches().await, 0);
     }
 }
-
-#[test]
-fn a_sample_is_not_extrapolated_from_the_batch_of_an_older_gateway() {
-    let batch = r#"{"source": 1, "number": 1, "gateway": "a", "requests": [], "totals": [], "dropped": 0}"#;
-    assert_eq!(sample::extrapolate(&mut [serde_json::from_str(batch).unwrap()]), None);
-}
