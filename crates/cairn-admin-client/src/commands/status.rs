@@ -344,7 +344,8 @@ mod tests {
         assert_eq!(failover(&store), "", "embedded mode has no failover");
         let gates = r#"[{"state": "protected"}, {"state": "unavailable", "reason": "no witness"}]"#;
         store.promotion_gates = serde_json::from_str(gates).unwrap();
-        assert_eq!(failover(&store), "database 0: protected by the promotion gate\ndatabase 1: no promotion gate (no witness)");
+        let expected = "database 0: protected by the promotion gate\ndatabase 1: external, with no promotion gate (no witness)";
+        assert_eq!(failover(&store), expected);
         assert!(attention::of_zones(&store).is_empty());
         (store.promotion_gates[0].blocked, store.promotion_gates[0].waits_for) = (Some("why".to_owned()), vec!["a".to_owned()]);
         let findings = attention::of_zones(&store);

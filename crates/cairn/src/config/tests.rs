@@ -154,7 +154,7 @@ fn required_and_nested_options_come_from_variables_too() {
 fn errors_name_the_flag_variable_or_key_that_was_set() {
     assert_error(serve("", &[("CAIRN_MAX_REQUESTS", "0")], ""), &["'0' for CAIRN_MAX_REQUESTS", "from 1 to 1000000"]);
     assert_error(serve("", &[("CAIRN_TRASH_RETENTION", "9999d")], ""), &["'9999d' for CAIRN_TRASH_RETENTION", "to 3650d"]);
-    assert_error(serve("--trash-retention soon", &[], ""), &["'soon' for --trash-retention"]);
+    assert_error(serve("--trash-retention soon", &[], ""), &["'soon' for '--trash-retention"]);
     assert_error(command("crd", &[("CAIRN_API_GROUP", "!")], ""), &["CAIRN_API_GROUP"]);
     let file = "[admin_api]\nlisten = \"127.0.0.1:0\"\ntoken_file = \"t\"\n[s3]\ntls_key = \"k\"\n";
     assert!(serve("--tls-cert c", &[], file).is_ok());
@@ -301,10 +301,9 @@ fn every_database_needs_a_witness_or_external_failover() {
     for (first, additional, expected) in [
         ("", "", Err("catalog database 0: ")),
         ("watchdog = true", "", Err("catalog database 0: ")),
-        (etcd, "patroni_etcd = []", Err("catalog database 1: ")),
         ("failover = \"external\"", "failover = \"gated\"", Err("catalog database 1: ")),
         (etcd, "", Ok([true, true])),
-        (etcd, "patroni_etcd = []\nfailover = \"external\"", Ok([true, false])),
+        (etcd, "failover = \"external\"", Ok([true, false])),
         ("failover = \"external\"", "", Ok([false, false])),
         ("replication = \"waived\"", "", Ok([false, false])),
     ] {
