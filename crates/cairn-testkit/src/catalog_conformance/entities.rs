@@ -82,7 +82,7 @@ pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
         change(world, Some(stored), None).await.unwrap();
     }
     expect_error(create(world, User, "late", &[&group]).await, &CatalogError::PreconditionFailed);
-    expect_error(create_key(world, "K", Some(&user)).await, &CatalogError::NotFound("user"));
+    expect_error(create_key(world, "L", Some(&user)).await, &CatalogError::NotFound("user"));
     let left = catalog.rows(ListRows { table: cairn_catalog::state::tables::ENTITIES, after: None, limit: 9 }).await;
     assert!(left.unwrap().rows.is_empty());
 }

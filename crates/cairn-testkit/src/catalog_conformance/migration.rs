@@ -75,7 +75,8 @@ pub async fn rows_are_imported_unchanged(world: &World<'_>) {
     assert_eq!(rows(world, tables::BUCKET_TAGS, 10).await, []);
 
     // Usage changes by the difference.
-    let found = UsageRecord { objects: 1, object_bytes: 100, ..UsageRecord::default() };
+    let text_bytes = catalog.usage(world.bucket).await.unwrap().text_bytes;
+    let found = UsageRecord { objects: 1, object_bytes: 100, text_bytes, ..UsageRecord::default() };
     let more = UsageRecord { objects: 3, object_bytes: 40, delete_markers: 7, ..UsageRecord::default() };
     let usage = |found, wanted| ImportedRow::Usage { bucket: world.bucket, found: Some(found), wanted: Some(wanted) };
     import(world, vec![usage(found, more)]).await.unwrap();
