@@ -17,7 +17,7 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request
 
-from etcd_server import PASSWORD, PREFIX, USER, Etcd
+from etcd_server import PASSWORD, USER, Etcd
 from harness import BINARY, ZONES, Sandbox, eventually
 from wal_proxy import WalProxy
 

@@ -18,7 +18,7 @@ from commands import NAMESPACE, REPOSITORY, STATE, WAIT_SECONDS, ZONES, get, is_
 from harness import CommandError, eventually
 from node import Node
 from restoring import Restoring
-from scenario import admin, documented, node_of, node_other_than, primary, psql, switch_over
+from scenario import admin, documented, node_of, node_other_than, primary, switch_over
 from test_gate import catalog_status, record
 from test_standbys import name, standbys
 

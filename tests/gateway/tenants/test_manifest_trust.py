@@ -114,7 +114,8 @@ class Trust(Changing):
         self.admin(APPLY)
         grants = [{"scope": "bucket", "bucket": "photos", "access": "write"}]
         credentials = {"accessKeyId": FIXED[0], "secretAccessKey": FIXED[1]}
-        second = {"managedBy": {"kind": "manifest", "bucket": "photos", "fixed": False}, "grants": grants, "credentials": credentials}
+        manager = {"kind": "manifest", "bucket": "photos", "fixed": False}
+        second = {"managedBy": manager, "grants": grants, "credentials": credentials}
         Side(self.gateway).api("POST", "/v1/declared-keys", second)
         result = self.gateway.run("apply -f bucket.yaml --strict")
         assert result.returncode == 3 and "several keys" in result.stdout and self.writes(FIXED), result

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from gateway.vault.vault_server import StartingGateway, WithVault, assert_fails, files_with, put_encrypted, stored_as
+from gateway.vault.vault_server import StartingGateway, WithVault, files_with, put_encrypted, stored_as
 from harness import ZONES, Cluster, Gateway, Postgres, eventually, zone_tables
 
 FORMAT_2 = Path(__file__).parents[2] / "fixtures/format-2/embedded.tar.xz"
