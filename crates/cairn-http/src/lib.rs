@@ -90,7 +90,10 @@ impl Client {
     pub fn new(server: Server, limits: Limits) -> Self {
         let host = server.host();
         let server = Arc::new(server);
-        let connector = tower::service_fn(move |_| Arc::clone(&server).connect_within(limits.connect_timeout));
+        // The pool continues an attempt in the background if its request gets another connection, so each needs a deadline. The
+        // default is long enough for the request's own deadline to come first.
+        let deadline = limits.connect_timeout.unwrap_or(limits.timeout.saturating_mul(2));
+        let connector = tower::service_fn(move |_| Arc::clone(&server).connect_within(deadline));
         let pool = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)

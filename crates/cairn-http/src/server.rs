@@ -83,8 +83,7 @@ impl Server {
         }
     }
 
-    pub(crate) async fn connect_within(self: Arc<Self>, deadline: Option<Duration>) -> Result<TokioIo<Box<dyn Stream>>, Error> {
-        let deadline = deadline.unwrap_or(Duration::MAX);
+    pub(crate) async fn connect_within(self: Arc<Self>, deadline: Duration) -> Result<TokioIo<Box<dyn Stream>>, Error> {
         let stream = tokio::time::timeout(deadline, self.connect()).await.map_err(|_| {
             let message = format!("no connection within {} s", deadline.as_secs_f64());
             unreachable(io::Error::new(io::ErrorKind::TimedOut, message))
