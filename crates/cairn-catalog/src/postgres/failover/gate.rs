@@ -69,8 +69,8 @@ pub struct Record<Name> {
     pub previous: Option<Approval<Name>>,
     /// The servers whose timeline numbers can belong to another history.
     pub excluded: [Option<Name>; 2],
-    /// [`decide_first`] began the chain of approvals, so its exclusions mean no loss. Release 0.7.0 drops the field, and they then
-    /// count as an override's.
+    /// [`decide_first`] began the chain of approvals, so its exclusions mean no loss. Release 0.7.0 drops the field, and they
+    /// then count as an override's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_proved: bool,
 }

@@ -10,8 +10,8 @@ use super::survey::Survey;
 use super::{Election, GateDriver, PATIENCE};
 use crate::postgres::gate::{self, Census, Observation, Obstacle, Record};
 
-/// How long a first record waits for a third instance, which may only be restarting. Gateways of release 0.7.0 take each exclusion
-/// for an override, and start a review.
+/// How long a first record waits for a third instance, which may only be restarting. Gateways of release 0.7.0 take each
+/// exclusion for an override, and start a review.
 const THIRD_WAIT: Duration = Duration::from_secs(60);
 /// Stands for a third instance that has no volume yet. It will be a copy of the approved primary, so it needs no exclusion.
 const UNBORN: &str = "";
@@ -54,7 +54,7 @@ impl GateDriver {
     }
 
     /// Fails if CloudNativePG's operator is too old. It keeps its version up to date on the Cluster's Services.
-    pub(super) async fn check_version(&self) -> Result<(), String> {
+    pub(super) async fn check_release(&self) -> Result<(), String> {
         let service = self.api.core(&format!("services/{}-rw", self.api.name())).await?.unwrap_or_default();
         let version = service["metadata"]["annotations"]["cnpg.io/operatorVersion"].as_str().unwrap_or_default();
         let report = ManagerReport { version: Some(version.to_owned()), ..ManagerReport::default() };
@@ -72,7 +72,7 @@ impl GateDriver {
         let candidate = &status.target_primary;
         let is_election = *candidate != status.current_primary;
         if status.current_primary.is_empty() || candidate == PENDING {
-            self.check_version().await?;
+            self.check_release().await?;
             return Err("CloudNativePG has not chosen a primary yet".to_owned());
         }
         if lease.fence().is_some() != is_election {
@@ -105,7 +105,7 @@ impl GateDriver {
     }
 
     async fn prove(&self, lease: &PrimaryLease, status: &ClusterStatus, election: &mut Election) -> Result<Record<String>, Wait> {
-        self.check_version().await?;
+        self.check_release().await?;
         if !status.suits_gate() {
             return Err(UNSUITED.to_owned().into());
         }

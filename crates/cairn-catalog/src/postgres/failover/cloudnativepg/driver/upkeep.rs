@@ -67,7 +67,7 @@ impl GateDriver {
     async fn upkeep(&self, upkeep: &mut Upkeep) -> Result<(), String> {
         let lease = self.api.lease(true).await?;
         if !lease.exists() {
-            let reason = self.check_version().await.err().unwrap_or_else(|| "CloudNativePG has not created its Lease".to_owned());
+            let reason = self.check_release().await.err().unwrap_or_else(|| "CloudNativePG has not created its Lease".to_owned());
             return self.publish(Some(problem(reason))).await;
         }
         if upkeep.tested.is_none_or(|tested| tested.elapsed() >= POLICY_INTERVAL) {
