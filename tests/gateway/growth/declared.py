@@ -151,7 +151,7 @@ CALLS = [
     Call("POST jobs/trash/pause", {}),
     Call("POST jobs/trash/resume", {}),
     Call("POST storage-classes/GLACIER", {"layout": "replicated"}),
-    Call("POST upgrade/finalize", {}),
+    Call("POST upgrade/finalize", {}, growth=PAGED),
     Call("GET zones/geneva/can-stop"),
     Call("POST losses/accept", {"confirm": False}),
     Call("POST audit", {}),
