@@ -119,4 +119,4 @@ def test_the_status_shows_the_time_lag_of_an_additional_database(store: Store) -
     store.sql(1, "UPDATE cairn.clock SET catalog_ms = catalog_ms - 2 * 3600 * 1000")
     store.serve()
     store.wait_for_database(1)
-    assert store.gateway.admin("zone", "status")["catalogTimeLagSeconds"] == pytest.approx(2 * 3600, abs=600)
+    assert store.gateway.admin("zone status")["catalogTimeLagSeconds"] == pytest.approx(2 * 3600, abs=600)
