@@ -43,8 +43,8 @@ pub fn issuer(key: &AccessKeyRecord) -> KeyIssuer {
     origin.issuer.clone().unwrap_or_else(|| described_issuer(&key.description, origin.creator.as_deref()))
 }
 
-/// The issuer that a description names, if its creator can have been that issuer. Whoever creates a key chooses its description,
-/// so that of a tenant's token, a person or a key never counts. Releases before 0.4.0 recorded no creator.
+/// The issuer that a key's description names. The client that creates a key chooses its description, so the description is
+/// ignored if that client used a tenant's token, a person's session or an access key. Releases before 0.4.0 recorded no creator.
 #[must_use]
 pub fn described_issuer(description: &str, creator: Option<&str>) -> KeyIssuer {
     let issuer = match creator.and_then(|creator| creator.split_once(' ')) {

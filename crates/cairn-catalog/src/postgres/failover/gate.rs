@@ -36,7 +36,7 @@ pub enum Permit {
 }
 
 impl Permit {
-    /// The permit of a server that only stands in for the unknown primary of a first record's timeline.
+    /// Permits no process. A first record uses it as a placeholder if no server has reported as the primary of its timeline.
     const NEVER: Self = Self::Only(-1);
 
     /// Whether the permit is for another incarnation than the one that has reported, which therefore cannot use it.
