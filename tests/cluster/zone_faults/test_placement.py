@@ -208,7 +208,9 @@ class Placement(Machine):
                     status = 401
                 elif self.path.rstrip("?") != "/apis/discovery.k8s.io/v1/namespaces/storage/endpointslices":
                     status = 404
-                body = json.dumps({"items": [{"endpoints": [endpoint]} for endpoint in test.endpoints]}).encode()
+                slices = {"items": [{"endpoints": [endpoint]} for endpoint in test.endpoints]}
+                failure = {"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": status}
+                body = json.dumps(slices if status == 200 else failure).encode()
                 self.send_response(status)
                 self.send_header("content-length", str(len(body)))
                 self.end_headers()
