@@ -47,7 +47,7 @@ impl ClusterRecordStore for ClusterRecord {
             let request = CLUSTER.of(&self.subject).entries((&*self.catalog).into(), &[], &from, PAGE);
             let Entries { revision, value, page, .. } = self.track(request).await?;
             let head = value.map(|head| (revision, head));
-            Ok(StoredPage { head, entries: page.entries, is_truncated: page.is_truncated, takes_entries: true })
+            Ok(StoredPage { head, entries: page.entries, is_truncated: page.is_truncated })
         })
     }
 

@@ -55,8 +55,8 @@ fn fingerprint(parent: &AccessKey) -> [u8; 32] {
     Sha256::digest(text.as_slice()).into()
 }
 
-/// The plaintext of a session token.
-struct Token {
+/// The plaintext of a session token. An older token lacks the time of issue.
+struct Token<Issued> {
     parent_id: String,
     parent_fingerprint: [u8; 32],
     secret: Zeroizing<String>,
@@ -65,35 +65,28 @@ struct Token {
     policy: Option<String>,
     tags: Vec<(String, String)>,
     is_federated: bool,
-    issued: Option<WallTime>,
+    issued: Issued,
     expires: Now,
 }
 
-impl Token {
+impl Token<WallTime> {
     fn encode(&self) -> Zeroizing<Vec<u8>> {
-        let format = match self.issued {
-            Some(_) => TOKEN_FORMAT_DATED,
-            None if self.is_federated || !self.tags.is_empty() => TOKEN_FORMAT_EXTENDED,
-            None => TOKEN_FORMAT,
-        };
-        let mut out = Zeroizing::new(vec![format]);
+        let mut out = Zeroizing::new(vec![TOKEN_FORMAT_DATED]);
         self.parent_id.write(&mut out);
         self.parent_fingerprint.write(&mut out);
         self.name.write(&mut out);
         self.role.write(&mut out);
         self.policy.write(&mut out);
         self.expires.write(&mut out);
-        if format >= TOKEN_FORMAT_EXTENDED {
-            self.tags.write(&mut out);
-            self.is_federated.write(&mut out);
-        }
-        if let Some(issued) = self.issued {
-            issued.write(&mut out);
-        }
+        self.tags.write(&mut out);
+        self.is_federated.write(&mut out);
+        self.issued.write(&mut out);
         self.secret.write(&mut out);
         out
     }
+}
 
+impl Token<Option<WallTime>> {
     fn decode(plaintext: &[u8]) -> Result<Self, Problem> {
         let from = &mut Bytes::copy_from_slice(plaintext);
         let format = u8::read(from)?;
@@ -159,7 +152,7 @@ impl Store {
             policy,
             tags,
             is_federated,
-            issued: Some(now),
+            issued: now,
             expires,
         };
         let sealed = self.sealing_ring().await?.seal_token(&token.encode(), &access_key_id, &*self.core.random);

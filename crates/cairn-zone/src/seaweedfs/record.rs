@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use cache::{RecordCache, VersionedRecord};
 pub use store::{ClusterRecordStore, EntryChange, MemoryRecordStore, StoredPage};
 
-/// The format that holds all volumes in one text. Stores of format 1 and 2 have it.
+/// The format that holds all volumes in one text. Stores of format 1 and 2 have it, until the next update converts it.
 pub const FORMAT_WHOLE: u32 = 1;
 /// The format with an entry for each volume.
 pub const FORMAT_ENTRIES: u32 = 2;

@@ -24,7 +24,7 @@ use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
 
 use super::format::{ChunkHeader, Fid, NeedleAddress};
-use super::record::{ClusterRecord, ClusterRecordStore, EntryChange, StoredPage};
+use super::record::{ClusterRecord, ClusterRecordStore, EntryChange, MemoryRecordStore, RecordCache, StoredPage};
 use super::settings::{Cluster, IndexSync, Settings};
 use super::{Opening, ProbeResult, SeaweedZone};
 use crate::{Zone, ZoneError};
@@ -34,30 +34,53 @@ fn id(counter: u64) -> ChunkId {
     ChunkId { blob: BlobId { session: SessionId(7), counter }, ordinal: 0 }
 }
 
-/// An in-memory cluster record of format 1, shared by all zones opened with it.
+/// An in-memory cluster record, shared by all zones opened with it.
 #[derive(Clone, Default)]
 struct SharedRecord(Arc<RecordState>);
 
 #[derive(Default)]
 struct RecordState {
-    record: Mutex<Option<(u64, Bytes)>>,
+    stored: Arc<MemoryRecordStore>,
     /// If set, loads and saves fail with this reason.
     unavailable: Mutex<Option<&'static str>>,
     /// A hook that runs on each save.
     saved: Mutex<Option<OnSaved>>,
 }
 
-/// Receives the revision and the record.
-type OnSaved = Box<dyn Fn(u64, &ClusterRecord) + Send>;
+type OnSaved = Box<dyn Fn(&ClusterRecord) + Send>;
+
+/// Runs a call on a [`MemoryRecordStore`], so that no other task can intervene.
+fn at_once<T>(call: impl Future<Output = T>) -> T {
+    tokio::task::unconstrained(call).now_or_never().expect("the record is in memory")
+}
 
 impl SharedRecord {
+    fn head(&self) -> Option<(u64, Bytes)> {
+        at_once(self.0.stored.load(Bytes::new())).expect("a page").head
+    }
+
+    /// Another gateway's view, which bypasses the faults and the hook.
+    fn cache(&self) -> RecordCache {
+        let head = ClusterRecord::decode(&self.head().expect("a saved record").1).expect("a record");
+        RecordCache::new(self.0.stored.clone(), head, &Settings::default())
+    }
+
     fn memory(&self) -> ClusterRecord {
-        let record = self.0.record.lock().clone().expect("a saved record").1;
-        ClusterRecord::decode(&record).expect("a record")
+        at_once(self.cache().load()).expect("a record").record.clone()
     }
 
     fn revision(&self) -> u64 {
-        self.0.record.lock().as_ref().map_or(0, |(revision, _)| *revision)
+        self.head().map_or(0, |(revision, _)| revision)
+    }
+
+    fn copy(&self) -> Self {
+        let copy = Self::default();
+        copy.restore(self);
+        copy
+    }
+
+    fn restore(&self, copy: &Self) {
+        self.0.stored.copy_from(&copy.0.stored);
     }
 
     fn set_unavailable(&self, why: Option<&'static str>) {
@@ -70,24 +93,24 @@ impl SharedRecord {
 }
 
 impl ClusterRecordStore for SharedRecord {
-    fn load(&self, _: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
-        async { self.check().map(|()| StoredPage { head: self.0.record.lock().clone(), ..StoredPage::default() }) }.boxed()
+    fn load(&self, from: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
+        async move {
+            self.check()?;
+            self.0.stored.load(from).await
+        }
+        .boxed()
     }
 
-    fn save(&self, revision: u64, record: Bytes, _: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
+    fn save(&self, revision: u64, head: Bytes, changes: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         async move {
             self.check()?;
             // Let other gateways interleave.
             tokio::task::yield_now().await;
-            let mut known = self.0.record.lock();
-            if known.as_ref().map_or(0, |(revision, _)| *revision) != revision {
-                return Ok(false);
+            let is_saved = self.0.stored.save(revision, head, changes).await?;
+            if is_saved && let Some(saved) = &*self.0.saved.lock() {
+                saved(&self.memory());
             }
-            if let Some(saved) = &*self.0.saved.lock() {
-                saved(revision + 1, &ClusterRecord::decode(&record).expect("a record"));
-            }
-            *known = Some((revision + 1, record));
-            Ok(true)
+            Ok(is_saved)
         }
         .boxed()
     }

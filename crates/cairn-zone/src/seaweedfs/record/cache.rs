@@ -55,7 +55,6 @@ struct Loaded {
     entries: HashMap<u32, Stored>,
     /// When that load started. Every later revision was committed after this time.
     began: Option<Instant>,
-    takes_entries: bool,
 }
 
 impl Loaded {
@@ -159,7 +158,6 @@ impl RecordCache {
                 Some((revision, head)) => (*revision, self.decoded(head)?),
                 None => (0, self.blank.clone()),
             };
-            loaded.takes_entries = page.takes_entries;
             if record.format != FORMAT_ENTRIES {
                 loaded.entries.clear();
                 return Ok(self.keep(revision, record, None, false));
@@ -282,9 +280,7 @@ impl RecordCache {
             let before = self.fetch(&mut loaded).await?;
             let revision = before.revision + 1;
             let mut record = before.record.clone();
-            if loaded.takes_entries && !before.has_entries() {
-                record.format = FORMAT_ENTRIES;
-            }
+            record.format = FORMAT_ENTRIES;
             let result = change(&mut record);
             let touched = std::mem::take(&mut record.volumes.changed).into_iter();
             let mut changed: BTreeSet<u32> =
@@ -335,9 +331,6 @@ impl RecordCache {
         changed: &BTreeSet<u32>,
     ) -> Result<bool, ZoneError> {
         let refused = |error: serde_json::Error| ZoneError::Refused(error.to_string());
-        if record.format != FORMAT_ENTRIES {
-            return self.timed(self.store.save(revision, record.encode().map_err(refused)?, Vec::new())).await;
-        }
         let mut changes: Vec<EntryChange> = Vec::new();
         let mut stored = Vec::new();
         for volume in changed.iter().copied() {

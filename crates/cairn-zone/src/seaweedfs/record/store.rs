@@ -18,8 +18,6 @@ pub struct StoredPage {
     pub entries: Vec<(Bytes, Bytes)>,
     /// Whether more entries follow.
     pub is_truncated: bool,
-    /// Whether entries may be saved. Only the scripted tests say no, because they inspect the record as one text.
-    pub takes_entries: bool,
 }
 
 /// Storage for the cluster record of one zone incarnation. It is kept with the chunks' locators, so that neither is restored
@@ -63,7 +61,7 @@ impl ClusterRecordStore for MemoryRecordStore {
         let contents = self.0.lock();
         let mut rest = contents.entries.range(from..).map(|(key, value)| (key.clone(), value.clone()));
         let entries = rest.by_ref().take(PAGE_LENGTH).collect();
-        let page = StoredPage { head: contents.head.clone(), entries, is_truncated: rest.next().is_some(), takes_entries: true };
+        let page = StoredPage { head: contents.head.clone(), entries, is_truncated: rest.next().is_some() };
         Box::pin(std::future::ready(Ok(page)))
     }
 

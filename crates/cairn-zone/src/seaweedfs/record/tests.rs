@@ -27,46 +27,45 @@ fn memory(volumes: &[u32]) -> ClusterRecord {
 
 #[derive(Default)]
 struct SharedRecord {
-    record: Mutex<Option<(u64, Bytes)>>,
-    /// Records that other gateways save between the next loads and saves.
-    others: Mutex<Vec<ClusterRecord>>,
+    stored: Arc<MemoryRecordStore>,
+    /// Volumes that other gateways add between the next loads and saves.
+    others: Mutex<Vec<u32>>,
     failing: Mutex<bool>,
 }
 
 impl ClusterRecordStore for SharedRecord {
-    fn load(&self, _: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
-        async { Ok(StoredPage { head: self.record.lock().clone(), ..StoredPage::default() }) }.boxed()
+    fn load(&self, from: Bytes) -> BoxFuture<'_, Result<StoredPage, String>> {
+        self.stored.load(from)
     }
 
-    fn save(&self, revision: u64, record: Bytes, _: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
+    fn save(&self, revision: u64, head: Bytes, changes: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         async move {
-            let mut known = self.record.lock();
-            let present = known.as_ref().map_or(0, |(revision, _)| *revision);
-            if let Some(other) = self.others.lock().pop() {
-                *known = Some((present + 1, other.encode().unwrap()));
-                return Ok(false);
+            let other = self.others.lock().pop();
+            if let Some(volume) = other {
+                add(&open(self.stored.clone()), volume).await;
             }
             if *self.failing.lock() {
                 return Err("the response was lost".to_owned());
             }
-            if present == revision {
-                *known = Some((present + 1, record));
-            }
-            Ok(present == revision)
+            self.stored.save(revision, head, changes).await
         }
         .boxed()
     }
 }
 
-fn record_cache(kept: &Arc<SharedRecord>) -> RecordCache {
-    RecordCache::new(kept.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default())
+fn open(store: Arc<dyn ClusterRecordStore>) -> RecordCache {
+    RecordCache::new(store, ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default())
+}
+
+async fn add(cache: &RecordCache, volume: u32) {
+    cache.update(|record| record.volumes.set(volume, Some(memory(&[1]).volumes[&1].clone()))).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_update_is_retried_after_a_concurrent_save() {
     let kept = Arc::new(SharedRecord::default());
-    let record_cache = record_cache(&kept);
-    *kept.others.lock() = vec![memory(&[1, 2]), memory(&[1])];
+    let record_cache = open(kept.clone());
+    *kept.others.lock() = vec![2, 1];
     let known = memory(&[3]).volumes[&3].clone();
     let mut seen = Vec::new();
     record_cache
@@ -90,10 +89,10 @@ async fn an_update_is_retried_after_a_concurrent_save() {
 
 #[tokio::test]
 async fn the_record_of_another_incarnation_is_refused() {
-    let kept = Arc::new(SharedRecord::default());
+    let kept = Arc::new(MemoryRecordStore::default());
     let other = ClusterRecord::new(STORE, OWN, Incarnation(5));
-    *kept.record.lock() = Some((1, other.encode().unwrap()));
-    assert!(matches!(record_cache(&kept).load().await, Err(ZoneError::Refused(why)) if why.contains("incarnation 5")));
+    assert!(kept.save(0, other.encode().unwrap(), Vec::new()).await.unwrap());
+    assert!(matches!(open(kept).load().await, Err(ZoneError::Refused(why)) if why.contains("incarnation 5")));
 }
 
 #[test]
@@ -137,7 +136,7 @@ fn lengths_are_compared_within_a_revision() {
     );
 }
 
-/// U1: the previous release reads the record until the upgrade is finalized, and rejects unknown fields.
+/// Stores of format 1 and 2 have this text.
 #[test]
 fn format_1_keeps_its_text() {
     let seal = r#"{"key":100,"cookie":9,"number":1,"nonce":[1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1]}"#;
@@ -158,12 +157,11 @@ async fn the_first_update_after_the_upgrade_converts_the_record() {
     whole.declare_lost(7);
     whole.declare_lost(9_000);
     assert!(store.save(0, whole.encode().unwrap(), Vec::new()).await.unwrap());
-    let open = || RecordCache::new(store.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default());
-    let converting = open();
-    let running = open();
+    let converting = open(store.clone());
+    let running = open(store.clone());
     assert!(!running.load().await.unwrap().has_entries());
     converting.update(|_| ()).await.unwrap();
-    for cache in [converting, running, open()] {
+    for cache in [converting, running, open(store.clone())] {
         let loaded = cache.load().await.unwrap();
         assert!(loaded.has_entries() && loaded.revision == 2);
         assert!((&loaded.record.volumes, &loaded.record.declared_lost) == (&whole.volumes, &whole.declared_lost));
@@ -176,19 +174,15 @@ async fn the_first_update_after_the_upgrade_converts_the_record() {
 async fn entries_that_the_catalog_has_lost_are_forgotten() {
     let store = Arc::new(MemoryRecordStore::default());
     let backup = MemoryRecordStore::default();
-    let open = || RecordCache::new(store.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default());
-    let add = async |cache: &RecordCache, volume| {
-        cache.update(|record| record.volumes.set(volume, Some(memory(&[1]).volumes[&1].clone()))).await.unwrap();
-    };
     for later in [&[][..], &[3], &[3, 4]] {
         store.copy_from(&MemoryRecordStore::default());
-        let running = open();
+        let running = open(store.clone());
         add(&running, 1).await;
         backup.copy_from(&store);
         add(&running, 2).await;
         store.copy_from(&backup);
         for volume in later {
-            add(&open(), *volume).await;
+            add(&open(store.clone()), *volume).await;
         }
         let loaded = running.load().await.unwrap();
         assert_eq!(loaded.record.volumes.keys().copied().collect::<Vec<_>>(), [&[1], later].concat());

@@ -7,9 +7,7 @@ use crate::seaweedfs::Access;
 
 /// Opens a zone on a copy of the record.
 async fn open_copy(fake: &Fake, original: &SharedRecord, access: Access) -> SeaweedZone {
-    let copy = SharedRecord::default();
-    copy.0.record.lock().clone_from(&original.0.record.lock());
-    let zone = opened(fake, short_timeouts(), &copy).await.expect("opening");
+    let zone = opened(fake, short_timeouts(), &original.copy()).await.expect("opening");
     zone.set_access(access);
     zone
 }

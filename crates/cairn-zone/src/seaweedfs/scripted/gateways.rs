@@ -98,9 +98,8 @@ async fn a_release_does_not_clear_a_newer_quarantine() {
     let (fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 1).await.expect("writing");
     let change = |why: &str| {
-        let mut memory = record.memory();
-        memory.volumes.edit(VOLUME).expect("it").quarantine = Some(why.to_owned());
-        *record.0.record.lock() = Some((record.revision() + 1, memory.encode().expect("a record")));
+        let quarantine = |memory: &mut ClusterRecord| memory.volumes.edit(VOLUME).expect("it").quarantine = Some(why.to_owned());
+        at_once(record.cache().update(quarantine)).expect("saving");
     };
     change("first");
     fake.clear_log();

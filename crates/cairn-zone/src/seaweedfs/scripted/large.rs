@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::Access;
 use super::super::format::SealHeader;
-use super::super::record::{Mark, MemoryRecordStore, Seal, VolumeRecord};
+use super::super::record::{Mark, Seal, VolumeRecord};
 use super::fake::VOLUME;
 use super::*;
 

@@ -50,7 +50,7 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
     let zone = open_with(&fake, short_timeouts(), &record).await;
     let log = fake.clone();
     *record.0.saved.lock() =
-        Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys().collect::<Vec<_>>()))));
+        Some(Box::new(move |memory| log.note(&format!("saved {:?}", memory.volumes.keys().collect::<Vec<_>>()))));
     assign(&fake, &[&zone], 8);
     record.set_unavailable(Some("cut off"));
     expect_no_write(&zone, 1).await;
@@ -451,12 +451,12 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
     let (_fake, record, zone) = start(short_timeouts()).await;
     write(&zone, 8).await.expect("writing");
     probe(&zone).await;
-    let earlier = record.0.record.lock().clone();
+    let earlier = record.copy();
     for counter in 0..5 {
         write(&zone, counter).await.expect("writing");
         probe(&zone).await;
     }
-    *record.0.record.lock() = earlier;
+    record.restore(&earlier);
     for _ in 0..2 {
         let probed = probe(&zone).await;
         assert_eq!((probed.ahead, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
@@ -470,18 +470,18 @@ async fn an_unreadable_record_is_refused_with_a_reason() {
     let fake = Fake::start().await;
     let record = SharedRecord::default();
     drop(open_with(&fake, short_timeouts(), &record).await);
-    let (revision, stored) = record.0.record.lock().clone().expect("a record");
+    let (_, stored) = record.head().expect("a record");
     let mut newer = record.memory();
     newer.format = 3;
     let newer = newer.encode().expect("a record");
     let mut flipped = stored.to_vec();
     flipped[20] ^= 1;
     for (bad, message) in [(newer, "another version of Cairn"), (flipped.into(), "corrupt")] {
-        *record.0.record.lock() = Some((revision, bad));
-        let response = opened(&fake, short_timeouts(), &record).await.map(drop);
+        let unreadable = record.copy();
+        assert_eq!(unreadable.save(record.revision(), bad, Vec::new()).await, Ok(true));
+        let response = opened(&fake, short_timeouts(), &unreadable).await.map(drop);
         assert!(matches!(&response, Err(ZoneError::Refused(why)) if why.contains(message)), "{response:?}");
     }
-    *record.0.record.lock() = Some((revision, stored));
     open_with(&fake, short_timeouts(), &record).await;
 }
 
