@@ -20,12 +20,16 @@
 
 {{- /* The operator's option --chart-seaweedfs. Takes the root. */ -}}
 {{- define "cairn.chartSeaweedfs" -}}
-{{- $selector := list -}}
-{{- range $label, $value := include "cairn.selector" (dict "root" . "component" "seaweedfs") | fromYaml -}}
-  {{- $selector = append $selector (print $label "=" $value) -}}
+{{- $option := dict "zones" (include "cairn.tlsZones" . | fromJsonArray) -}}
+{{- range $key, $component := dict "selector" "seaweedfs" "gateways" "gateway" -}}
+  {{- $selector := list -}}
+  {{- range $label, $value := include "cairn.selector" (dict "root" $ "component" $component) | fromYaml -}}
+    {{- $selector = append $selector (print $label "=" $value) -}}
+  {{- end -}}
+  {{- $_ := set $option $key (join "," $selector) -}}
 {{- end -}}
 {{- $metadata := include "cairn.generatedMetadata" . | fromJson -}}
 {{- $_ := set $metadata.labels "app.kubernetes.io/component" "seaweedfs" -}}
 {{- /* Kubernetes expands $(NAME) in arguments. */ -}}
-{{- dict "selector" (join "," $selector) "zones" (include "cairn.tlsZones" . | fromJsonArray) "metadata" $metadata | toJson | replace "$" "$$" -}}
+{{- set $option "metadata" $metadata | toJson | replace "$" "$$" -}}
 {{- end }}

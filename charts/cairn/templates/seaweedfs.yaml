@@ -113,14 +113,18 @@ spec:
                 - -c
                 {{- $self := printf "https://localhost:%d" $port }}
                 {{- $get := "curl -fsS --noproxy '*' -m 3 --cacert /etc/cairn/tls/ca.crt --cert /etc/cairn/tls/server.pem" }}
+                {{- /* A gateway of chart 0.7.0 cannot use this zone, so it needs both of the others. */}}
+                {{- $reachable := "{ grep -qx false /etc/cairn/tls/plain-gateways || { echo waiting until no gateway of chart 0.7.0 is left; false; }; }" }}
                 {{- if eq $role "master" }}
                 # The master is the leader, and all volume servers have registered with it.
                 - >-
+                  {{ $reachable }} &&
                   {{ $get }} '{{ $self }}/cluster/healthz' &&
                   [ "$({{ $get }} '{{ $self }}/dir/status' | grep -o '"Url":' | wc -l)" -ge {{ int $weed.volumeServers }} ]
                 {{- else }}
                 # /healthz alone returns 200 even while the master has no leader, so the master must also list this server.
                 - >-
+                  {{ $reachable }} &&
                   {{ $get }} '{{ $self }}/healthz' &&
                   {{ $get }} 'https://{{ $master }}/dir/status' | grep -qF "\"$POD_NAME.{{ $domain }}:{{ $port }}\""
                 {{- end }}
@@ -142,7 +146,7 @@ spec:
           secret:
             secretName: {{ include "cairn.zoneSecret" (dict "root" $root "zone" $zone) }}
             defaultMode: 0400
-            items: [{key: ca.crt, path: ca.crt}, {key: server.pem, path: server.pem}]
+            items: [{key: ca.crt, path: ca.crt}, {key: server.pem, path: server.pem}, {key: plain-gateways, path: plain-gateways}]
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   volumeClaimTemplates:
     - metadata:

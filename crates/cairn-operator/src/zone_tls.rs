@@ -17,6 +17,9 @@ use crate::generated::{Generated, Generator, Metadata};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The key that tells the gateways whether the zone's servers may still lack TLS.
 const PLAIN_TEXT: &str = "plain-text";
+/// The key that keeps the zone's servers with TLS unready while a gateway cannot reach them. Their disruption budget then blocks
+/// the eviction of another zone.
+const PLAIN_GATEWAYS: &str = "plain-gateways";
 
 /// The values of a Secret, by key.
 pub type Values = BTreeMap<String, String>;
@@ -30,6 +33,8 @@ pub type Issue = fn(&Zone, &str, &Values) -> Result<Values, String>;
 pub struct Clusters {
     /// Selects the pods of all zones.
     selector: String,
+    /// Selects the gateways' pods.
+    gateways: String,
     zones: Vec<Zone>,
     /// The labels and annotations of the Secrets.
     metadata: Metadata,
@@ -47,16 +52,39 @@ pub struct Zone {
     pub services: Vec<String>,
 }
 
+impl Zone {
+    fn has_certificates(&self, pod: &Pod) -> bool {
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.as_ref()).any(|name| *name == self.secret)
+    }
+
+    /// Whether this gateway serves, or will, and could not connect to a server with TLS.
+    fn is_unreachable_for(&self, gateway: &Pod) -> bool {
+        is_live(gateway) && !self.has_certificates(gateway)
+    }
+}
+
+/// An evicted pod can stay in the phase `Failed` until somebody deletes it.
+fn is_live(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Failed" | "Succeeded"))
+}
+
 /// Never returns. No other replica may have the same `run_id`.
 pub(crate) async fn run(client: Client, clusters: Clusters, issue: Issue, run_id: String) {
     let pods: Api<Pod> = Api::default_namespaced(client.clone());
     let generator = Generator::new(client, clusters.metadata, &run_id);
     loop {
-        match pods.list(&ListParams::default().labels(&clusters.selector)).await {
-            Ok(all) => {
+        let list = async |selector| pods.list(&ListParams::default().labels(selector)).await;
+        match tokio::try_join!(list(&clusters.selector), list(&clusters.gateways)) {
+            Ok((all, gateways)) => {
                 for zone in &clusters.zones {
                     let servers = Servers::of(zone, &all.items);
-                    let kept = keep_secret(&generator, zone, issue, !servers.plain.is_empty()).await;
+                    let flags = [
+                        (PLAIN_TEXT, !servers.plain.is_empty()),
+                        (PLAIN_GATEWAYS, gateways.items.iter().any(|pod| zone.is_unreachable_for(pod))),
+                    ];
+                    let kept = keep_secret(&generator, zone, issue, flags).await;
                     // A new pod could not start without the Secret.
                     if let Err(error) = async {
                         kept?;
@@ -68,20 +96,20 @@ pub(crate) async fn run(client: Client, clusters: Clusters, issue: Issue, run_id
                     }
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot list SeaweedFS's pods to maintain their TLS; retrying"),
+            Err(error) => tracing::warn!(%error, "cannot list the pods to maintain SeaweedFS's TLS; retrying"),
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-async fn keep_secret(generator: &Generator, zone: &Zone, issue: Issue, has_plain_text: bool) -> Result<(), OperatorError> {
+async fn keep_secret(generator: &Generator, zone: &Zone, issue: Issue, flags: [(&str, bool); 2]) -> Result<(), OperatorError> {
     // The Secret has no owner, because the servers can outlive the release.
     let wanted = Generated { name: zone.secret.clone(), kind: "Opaque", groups: Vec::new(), owner: None };
     let changes = |found: &Secret| {
         let text = |(key, value): (&String, &ByteString)| (key.clone(), String::from_utf8_lossy(&value.0).into_owned());
         let stored: Values = found.data.iter().flatten().map(text).collect();
         let mut new = issue(zone, generator.namespace(), &stored).map_err(OperatorError)?;
-        new.insert(PLAIN_TEXT.to_owned(), has_plain_text.to_string());
+        new.extend(flags.map(|(key, is_set)| (key.to_owned(), is_set.to_string())));
         new.retain(|key, value| stored.get(key) != Some(&*value));
         Ok((!new.is_empty()).then(|| new.into_iter().map(|(key, value)| (key, ByteString(value.into_bytes()))).collect()))
     };
@@ -112,17 +140,13 @@ struct Servers<'a> {
 
 impl<'a> Servers<'a> {
     fn of(zone: &Zone, all: &'a [Pod]) -> Self {
-        let is_live = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none();
-        let has_certificates = |pod: &&Pod| {
-            let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-            volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.as_ref()).any(|name| *name == zone.secret)
-        };
         let is_ready = |pod: &Pod| {
             let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
             conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
         };
         let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|pod| pod.labels().get("cairn/zone") == Some(&zone.name));
-        let (encrypted, plain): (Vec<_>, Vec<_>) = own.into_iter().filter(is_live).partition(has_certificates);
+        let (encrypted, plain): (Vec<_>, Vec<_>) =
+            own.into_iter().filter(|pod| is_live(pod)).partition(|pod| zone.has_certificates(pod));
         let are_other_zones_ready = others.iter().all(|pod| is_live(pod) && is_ready(pod));
         Self { plain, has_tls: !encrypted.is_empty(), are_other_zones_ready }
     }
@@ -141,25 +165,37 @@ mod tests {
 
     use super::*;
 
-    /// Each pod is described by its zone, its role and any of `tls`, `unready` and `deleted`. Returns whether the zone `a` has
-    /// plain text, and the pods to restart.
+    fn zone() -> Zone {
+        Zone { name: "a".to_owned(), secret: "a".to_owned(), services: Vec::new() }
+    }
+
+    /// A pod is described by its zone, its role and any of `tls`, `unready`, `failed` and `deleted`.
+    fn pod(text: &str) -> Pod {
+        let words: Vec<_> = text.split(' ').collect();
+        let has = |word: &str| words.contains(&word);
+        let labels = json!({ "cairn/zone": words[0], "cairn/role": words[1] });
+        let secret = if has("tls") { words[0] } else { "other" };
+        let deleted = has("deleted").then_some("2027-01-01T00:00:00Z");
+        let ready = json!({ "type": "Ready", "status": if has("unready") { "False" } else { "True" } });
+        serde_json::from_value(json!({
+            "metadata": { "name": text, "labels": labels, "deletionTimestamp": deleted },
+            "spec": { "containers": [], "volumes": [{ "name": "any", "secret": { "secretName": secret } }] },
+            "status": { "phase": if has("failed") { "Failed" } else { "Running" }, "conditions": [ready] },
+        }))
+        .unwrap()
+    }
+
+    /// Returns whether the zone `a` has plain text, and the pods to restart.
     fn decide(pods: &[&str]) -> (bool, Vec<String>) {
-        let pod = |text: &&str| {
-            let words: Vec<_> = text.split(' ').collect();
-            let has = |word: &str| words.contains(&word);
-            let labels = json!({ "cairn/zone": words[0], "cairn/role": words[1] });
-            let secret = if has("tls") { words[0] } else { "other" };
-            let deleted = has("deleted").then_some("2027-01-01T00:00:00Z");
-            serde_json::from_value(json!({
-                "metadata": { "name": text, "labels": labels, "deletionTimestamp": deleted },
-                "spec": { "containers": [], "volumes": [{ "name": "any", "secret": { "secretName": secret } }] },
-                "status": { "conditions": [{ "type": "Ready", "status": if has("unready") { "False" } else { "True" } }] },
-            }))
-            .unwrap()
-        };
-        let pods: Vec<Pod> = pods.iter().map(pod).collect();
-        let servers = Servers::of(&Zone { name: "a".to_owned(), secret: "a".to_owned(), services: Vec::new() }, &pods);
+        let pods: Vec<Pod> = pods.iter().copied().map(pod).collect();
+        let servers = Servers::of(&zone(), &pods);
         (!servers.plain.is_empty(), servers.to_restart().iter().map(|pod| pod.name_any()).collect())
+    }
+
+    #[test]
+    fn only_a_live_gateway_without_certificates_keeps_a_zone_unready() {
+        let gateways = ["a gateway", "a gateway unready", "a gateway tls", "a gateway deleted", "a gateway failed"];
+        assert_eq!(gateways.map(|text| zone().is_unreachable_for(&pod(text))), [true, true, false, false, false]);
     }
 
     #[test]

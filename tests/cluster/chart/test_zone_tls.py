@@ -9,6 +9,7 @@ import pytest
 from rendering import ARGO_CD, CHART, REPOSITORY, RefusedError, Resource, containers, example, pods, render
 
 OWN_DATABASE = "--set=clusters.postgresql.connection=host=db,clusters.postgresql.failover=external"
+SERVERS_KEYS = "ca.crt", "server.pem", "plain-gateways"
 
 
 def mounted(pod: Resource) -> dict[str, tuple[str, str]]:
@@ -42,7 +43,7 @@ def test_each_pod_gets_only_its_own_key_from_the_secrets_that_the_operator_keeps
         assert files == expected | {"plain_text_file": (secret, "plain-text")}
         for service in kept[table["name"]]["services"]:
             assert resources[f"StatefulSet/{service}"]["spec"]["serviceName"] == service
-            assert set(mounted(templates[service]).values()) == {(secret, "ca.crt"), (secret, "server.pem")}
+            assert set(mounted(templates[service]).values()) == {(secret, key) for key in SERVERS_KEYS}
     assert not any(key == "ca.key" for pod in templates.values() for _, key in mounted(pod).values())
 
 

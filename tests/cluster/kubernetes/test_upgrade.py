@@ -150,6 +150,10 @@ class Upgrade(Restoring):
             with self.assertRaisesRegex(CommandError, "has not approved this instance"):
                 claim = json.dumps({"spec": {"holderIdentity": name(standbys()[0])}})
                 kubectl("patch lease/cairn-catalog --dry-run=server --type=merge --patch", claim)
+            zone_tls.start_before_the_gateways(ZONES[0])
+            with self.assertRaisesRegex(CommandError, "disruption budget"):
+                zone_tls.evict(ZONES[1], "volume")
+            self.write()
             kubectl(f"rollout undo deployments --selector={release.GATEWAYS}")
         self.assertEqual((instances(), pod_settings(), record()), (old, settings, None))
 

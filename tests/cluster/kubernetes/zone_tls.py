@@ -5,7 +5,7 @@ import subprocess
 from typing import Any
 
 import release
-from commands import NAMESPACE, STATE, WAIT_SECONDS, ZONES, get, kubectl, report, write
+from commands import NAMESPACE, STATE, WAIT_SECONDS, ZONES, get, kubectl, report, run, write
 from harness import eventually
 from scenario import admin, node_of
 
@@ -45,6 +45,26 @@ def check_servers() -> None:
 
 def awaiting() -> list[str]:
     return [zone["name"] for zone in json.loads(admin("--json zone status"))["zones"] if zone.get("awaitsTls")]
+
+
+def evict(zone: str, role: str) -> None:
+    """Does what `kubectl drain` does to each pod."""
+    name = f"cairn-{zone}-{role}-0"
+    eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
+    path = f"/api/v1/namespaces/{NAMESPACE}/pods/{name}/eviction"
+    run("kubectl", "create", f"--raw={path}", "--filename=-", stdin=eviction)
+
+
+def start_before_the_gateways(zone: str) -> None:
+    """Evicts the zone's volume server, and waits until its servers have TLS and report the older gateways."""
+    evict(zone, "volume")
+
+    def waiting() -> set[str]:
+        events = get("events --field-selector=reason=Unhealthy")["items"]
+        return {event["involvedObject"]["name"] for event in events if "no gateway of chart 0.7.0" in event["message"]}
+
+    servers = {f"cairn-{zone}-{role}-0" for role in ("master", "volume")}
+    eventually(f"{zone} waits for the gateways", lambda: waiting() == servers, WAIT_SECONDS)
 
 
 def change_over() -> None:

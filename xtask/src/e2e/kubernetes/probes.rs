@@ -120,6 +120,14 @@ fn serve_the_zone(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()
     ensure!(!is_ready("master")?, "the master is ready without a volume server");
     let mut volume = start("volume")?;
     Fixture::until("both pods are ready", || Ok(is_ready("master")? && is_ready("volume")?))?;
+    let readiness = || mount(fixture, suite, "geneva").and_then(|_| Ok([is_ready("master")?, is_ready("volume")?]));
+    let labels = &fixture.get(suite, NAMESPACE, "deployment cairn-gland")?["spec"]["template"]["metadata"]["labels"];
+    let metadata = json!({ "name": "old-gateway", "labels": labels });
+    let spec = json!({ "serviceAccountName": "cairn-gateway", "containers": [{ "name": "gateway", "image": "any" }] });
+    fixture.apply(suite, NAMESPACE, &json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))?;
+    Fixture::until("a gateway without certificates makes both pods unready", || Ok(readiness()? == [false; 2]))?;
+    capture(&mut fixture.cluster.kubectl(suite, &format!("--namespace {NAMESPACE} delete pod old-gateway")))?;
+    Fixture::until("both pods are ready without that gateway", || Ok(readiness()? == [true; 2]))?;
     let remove = r#"patch secret cairn-geneva-certificates --type=merge --patch={"data":{"server.pem":null}}"#;
     capture(&mut fixture.cluster.kubectl(suite, &format!("--namespace {NAMESPACE} {remove}")))?;
 
