@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum as _;
 use toml::de::DeTable;
 
-use super::values::{ParseError, Value, entries, error_at, file, scalar, string, strings, tables, unknown_key};
+use super::values::{ParseError, Value, any_strings, entries, error_at, file, scalar, string, tables, unknown_key};
 use crate::cli::PostgresqlFailover;
 
 /// One table. Each field is the option of the same name for the first database, and `None` inherits its value.
@@ -68,7 +68,7 @@ fn database(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<Data
                 let parsed = PostgresqlFailover::from_str(&text()?, true);
                 found.failover = Some(parsed.or_else(|_| error_at(value.span().start, "failover must be gated or external"))?);
             }
-            "patroni_etcd" => found.patroni_etcd = Some(strings(name, value)?),
+            "patroni_etcd" => found.patroni_etcd = Some(any_strings(name, value)?),
             "patroni_etcd_ca" => found.patroni_etcd_ca = Some(file(name, value, directory)?),
             "patroni_scope" => found.patroni_scope = Some(text()?),
             "patroni_namespace" => found.patroni_namespace = Some(text()?),

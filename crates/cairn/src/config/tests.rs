@@ -302,6 +302,8 @@ fn every_database_needs_a_witness_or_external_failover() {
         ("", "", Err("catalog database 0: ")),
         ("watchdog = true", "", Err("catalog database 0: ")),
         ("failover = \"external\"", "failover = \"gated\"", Err("catalog database 1: ")),
+        (etcd, "patroni_etcd = []", Err("catalog database 1: ")),
+        (etcd, "patroni_etcd = []\nfailover = \"external\"", Ok([true, false])),
         (etcd, "", Ok([true, true])),
         (etcd, "failover = \"external\"", Ok([true, false])),
         ("failover = \"external\"", "", Ok([false, false])),
@@ -316,6 +318,7 @@ fn every_database_needs_a_witness_or_external_failover() {
             }
             (Err(error), Err(start)) => {
                 assert!(error.0.starts_with(start) && error.0.contains("failover to external"), "{error}");
+                assert_eq!(error.0.contains("[[additional_databases]]"), start.contains('1'), "{error}");
             }
             _ => panic!("expected {expected:?} for {file}"),
         }
