@@ -22,7 +22,7 @@ cannot add that Service's name to a certificate that the administrator supplies.
 {{- if and (dig "certificates" "serverTLSSecret" "" $settings.spec) (ne (toString $settings.witness) "true") -}}
   {{- $steps = append $steps (printf "add the DNS name %s to the certificate in serverTLSSecret, and then set %s.witness=true" (include "cairn.databaseHost" .) $key) -}}
 {{- end -}}
-{{- if ne (int (dig "instances" $settings.instances $settings.spec)) 3 }}{{ $steps = append $steps (printf "set %s.instances=3" $key) }}{{ end -}}
+{{- if ne (int (dig "instances" $settings.instances $settings.spec)) 3 }}{{ $steps = append $steps (printf "set %s%s.instances=3" $key (ternary ".spec" "" (hasKey $settings.spec "instances"))) }}{{ end -}}
 {{- if not .Values.operator.enabled }}{{ $steps = append $steps "set operator.enabled=true" }}{{ end -}}
 {{- if lt (int .Values.operator.replicas) 2 }}{{ $steps = append $steps "set operator.replicas=2" }}{{ end -}}
 {{- with $steps -}}

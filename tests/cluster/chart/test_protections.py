@@ -84,7 +84,7 @@ def test_a_release_with_existing_servers_gets_no_rule_and_no_cluster_wide_hook()
         ("clusters.cloudNativePG.earlyFailover=false,clusters.cloudNativePG.witness=false", "earlyFailover=false; .*witness"),
         ("clusters.cloudNativePG.acceptLostWrites=true", "remove clusters.cloudNativePG.acceptLostWrites=true"),
         ("clusters.cloudNativePG.spec.certificates.serverTLSSecret=own", "add the DNS name cairn-catalog-instances"),
-        ("clusters.cloudNativePG.spec.instances=5,operator.replicas=1", "instances=3; set operator.replicas=2"),
+        ("clusters.cloudNativePG.spec.instances=5,operator.replicas=1", "spec.instances=3; set operator.replicas=2"),
         ("operator.enabled=false", "set operator.enabled=true"),
         ("clusters.cloudNativePG.spec.affinity.enablePodAntiAffinity=false", "two instances share a datacentre"),
         ("clusters.zones[2].topologyZone=europe-1a", "lucerne would share europe-1a with geneva.*clusters.datacentres"),

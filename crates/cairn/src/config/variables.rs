@@ -57,7 +57,8 @@ impl Variables {
         if message.is_empty() {
             return Ok(());
         }
-        Err(message + "Unset it, or use a name from `cairn serve --help` or docs/reference/configuration.md.")
+        message += "Unset it, or use a name from `cairn serve --help` or docs/reference/configuration.md. ";
+        Err(message + "If an earlier release accepted it, CHANGELOG.md names its successor.")
     }
 }
 
