@@ -59,7 +59,8 @@ pub fn settings(options: &ServeOptions, limits: Limits) -> Result<Option<Cluster
     };
     for (number, database) in std::iter::once(&settings.database).chain(&settings.additional).enumerate() {
         let which = if settings.additional.is_empty() { String::new() } else { format!("catalog database {number}: ") };
-        let own = if number == 0 { "" } else { ". Its table [[additional_databases]] can have its own patroni_etcd and failover" };
+        let own =
+            if number == 0 { "" } else { ". Its table [[additional_databases]] can have its own patroni_etcd and failover" };
         database.postgres.check_failover().map_err(|reason| ServeError(format!("{which}{reason}{own}")))?;
     }
     Ok(Some(settings))
