@@ -112,21 +112,20 @@ spec:
                 - sh
                 - -c
                 {{- $self := printf "https://localhost:%d" $port }}
-                {{- $get := "curl -fsS --noproxy '*' -m 3 --cacert /etc/cairn/tls/ca.crt --cert /etc/cairn/tls/server.pem" }}
+                {{- /* One curl sends both requests, because its start costs more than they do. It skips the second if the first fails. */}}
+                {{- $get := "curl -fsS --fail-early --noproxy '*' -m 3 --cacert /etc/cairn/tls/ca.crt --cert /etc/cairn/tls/server.pem" }}
                 {{- /* A gateway of chart 0.7.0 cannot use this zone, so it needs both of the others. */}}
                 {{- $reachable := "{ grep -qx false /etc/cairn/tls/plain-gateways || { echo waiting until no gateway of chart 0.7.0 is left; false; }; }" }}
                 {{- if eq $role "master" }}
                 # The master is the leader, and all volume servers have registered with it.
                 - >-
                   {{ $reachable }} &&
-                  {{ $get }} '{{ $self }}/cluster/healthz' &&
-                  [ "$({{ $get }} '{{ $self }}/dir/status' | grep -o '"Url":' | wc -l)" -ge {{ int $weed.volumeServers }} ]
+                  [ "$({{ $get }} '{{ $self }}/cluster/healthz' '{{ $self }}/dir/status' | grep -o '"Url":' | wc -l)" -ge {{ int $weed.volumeServers }} ]
                 {{- else }}
                 # /healthz alone returns 200 even while the master has no leader, so the master must also list this server.
                 - >-
                   {{ $reachable }} &&
-                  {{ $get }} '{{ $self }}/healthz' &&
-                  {{ $get }} 'https://{{ $master }}/dir/status' | grep -qF "\"$POD_NAME.{{ $domain }}:{{ $port }}\""
+                  {{ $get }} '{{ $self }}/healthz' 'https://{{ $master }}/dir/status' | grep -qF "\"$POD_NAME.{{ $domain }}:{{ $port }}\""
                 {{- end }}
             periodSeconds: 3
             timeoutSeconds: 7
