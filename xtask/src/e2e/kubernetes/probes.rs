@@ -122,14 +122,13 @@ fn serve_the_zone(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()
     Fixture::until("both pods are ready", || Ok(is_ready("master")? && is_ready("volume")?))?;
     let readiness = || mount(fixture, suite, "geneva").and_then(|_| Ok([is_ready("master")?, is_ready("volume")?]));
     let labels = &fixture.get(suite, NAMESPACE, "deployment cairn-gland")?["spec"]["template"]["metadata"]["labels"];
-    let metadata = json!({ "name": "old-gateway", "labels": labels });
-    let spec = json!({ "serviceAccountName": "cairn-gateway", "containers": [{ "name": "gateway", "image": "any" }] });
-    fixture.apply(suite, NAMESPACE, &json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))?;
+    let pod = json!({ "metadata": { "labels": labels }, "spec": { "serviceAccountName": "cairn-gateway" } });
+    let kubectl = |command: &str| capture(&mut fixture.cluster.kubectl(suite, &format!("--namespace {NAMESPACE} {command}")));
+    kubectl(&format!("run old-gateway --image=any --overrides={pod}"))?;
     Fixture::until("a gateway without certificates makes both pods unready", || Ok(readiness()? == [false; 2]))?;
-    capture(&mut fixture.cluster.kubectl(suite, &format!("--namespace {NAMESPACE} delete pod old-gateway")))?;
+    kubectl("delete pod old-gateway")?;
     Fixture::until("both pods are ready without that gateway", || Ok(readiness()? == [true; 2]))?;
-    let remove = r#"patch secret cairn-geneva-certificates --type=merge --patch={"data":{"server.pem":null}}"#;
-    capture(&mut fixture.cluster.kubectl(suite, &format!("--namespace {NAMESPACE} {remove}")))?;
+    kubectl(r#"patch secret cairn-geneva-certificates --type=merge --patch={"data":{"server.pem":null}}"#)?;
 
     for port in all_ports {
         ask(&format!("{AS_GATEWAY} https://localhost:{port}/"))?;
