@@ -127,7 +127,7 @@ class Upgrade(Restoring):
         # As in a release that began before the gate existed, `auto` leaves it off.
         run("helm", "upgrade", "cairn", released_chart(), "--reuse-values", f"--set={VALUES}.promotionGate=auto")
         self.assertEqual((get("validatingadmissionpolicies")["items"], record()), ([], None))
-        self.upgrade_with_plugin(f"--set={SAFE}")
+        self.upgrade("NO BACKUP", f"--set={SAFE}")
         self.assertEqual(record()["excluded"], [None, None])
         eventually("the gate protects the store", lambda: catalog_status()["gate"]["state"] == "protected", 60)
         with self.under_load("the changeover to TLS"):
@@ -155,16 +155,18 @@ class Upgrade(Restoring):
                 zone_tls.evict(ZONES[1], "volume")
             self.write()
             kubectl(f"rollout undo deployments --selector={release.GATEWAYS}")
+            kubectl(f"rollout undo statefulsets {zone_tls.SERVERS}")
+            kubectl(f"delete pods {zone_tls.SERVERS},cairn/zone={ZONES[0]}")
         self.assertEqual((instances(), pod_settings(), record()), (old, settings, None))
 
-    def upgrade_with_plugin(self, *options: str) -> None:
+    def test_from_0_7_0_on_the_plugin(self) -> None:
         """The plugin's backup continues after the upgrade, which creates the SQL functions."""
         backups.install_plugin()
         backups.configure(released_chart(), method="plugin", image=images.BARMAN_CLOUD)
         backups.wait_for_sidecars()
         backups.wait_until_restorable("the backup is configured")
         with postgresql_starts() as starts:
-            self.upgrade("backed up to s3://", *options)
+            self.upgrade("backed up to s3://", f"--set={SAFE}")
             kubectl("wait --for=condition=Complete job --selector=app.kubernetes.io/component=functions --timeout=5m")
             backups.wait_until_restorable("the upgrade")
             release.wait_until_ready()
