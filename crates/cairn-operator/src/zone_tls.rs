@@ -64,7 +64,7 @@ impl Zone {
     }
 }
 
-/// An evicted pod can stay in the phase `Failed` until somebody deletes it.
+/// Kubernetes can keep an evicted pod in the phase `Failed` indefinitely.
 fn is_live(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Failed" | "Succeeded"))
