@@ -38,6 +38,7 @@ mod leader;
 pub mod manifest;
 pub mod metrics;
 mod operator;
+mod pods;
 pub mod preflight;
 mod provision;
 pub mod quantity;

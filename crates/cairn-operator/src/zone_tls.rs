@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 use crate::controller::OperatorError;
 use crate::generated::{Generated, Generator, Metadata};
+use crate::pods::is_ready;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The key that tells the gateways whether the zone's servers may still lack TLS.
@@ -140,10 +141,6 @@ struct Servers<'a> {
 
 impl<'a> Servers<'a> {
     fn of(zone: &Zone, all: &'a [Pod]) -> Self {
-        let is_ready = |pod: &Pod| {
-            let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-            conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
-        };
         let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|pod| pod.labels().get("cairn/zone") == Some(&zone.name));
         let (encrypted, plain): (Vec<_>, Vec<_>) =
             own.into_iter().filter(|pod| is_live(pod)).partition(|pod| zone.has_certificates(pod));

@@ -152,7 +152,7 @@ class Upgrade(Restoring):
                 kubectl("patch lease/cairn-catalog --dry-run=server --type=merge --patch", claim)
             zone_tls.start_before_the_gateways(ZONES[0])
             with self.assertRaisesRegex(CommandError, "disruption budget"):
-                zone_tls.evict(ZONES[1], "volume")
+                zone_tls.evict(ZONES[1])
             self.write()
             kubectl(f"rollout undo deployments --selector={release.GATEWAYS}")
             kubectl(f"rollout undo statefulsets {zone_tls.SERVERS}")

@@ -47,9 +47,9 @@ def awaiting() -> list[str]:
     return [zone["name"] for zone in json.loads(admin("--json zone status"))["zones"] if zone.get("awaitsTls")]
 
 
-def evict(zone: str, role: str) -> None:
-    """Does what `kubectl drain` does to each pod."""
-    name = f"cairn-{zone}-{role}-0"
+def evict(zone: str) -> None:
+    """Does to the zone's volume server what `kubectl drain` does to each pod."""
+    name = f"cairn-{zone}-volume-0"
     eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
     path = f"/api/v1/namespaces/{NAMESPACE}/pods/{name}/eviction"
     run("kubectl", "create", f"--raw={path}", "--filename=-", stdin=eviction)
@@ -57,7 +57,7 @@ def evict(zone: str, role: str) -> None:
 
 def start_before_the_gateways(zone: str) -> None:
     """Evicts the zone's volume server, and waits until its servers have TLS and report the older gateways."""
-    evict(zone, "volume")
+    evict(zone)
 
     def waiting() -> set[str]:
         events = get("events --field-selector=reason=Unhealthy")["items"]

@@ -11,6 +11,7 @@ use kube::api::DynamicObject;
 use serde_json::Value;
 
 use super::parked::{CONTAINER, is_parked};
+use crate::pods::is_ready;
 
 const HEALTHY: &str = "Cluster in healthy state";
 /// How long a gateway's repair request stays valid, in seconds.
@@ -44,11 +45,6 @@ fn has_run(pod: &Pod) -> bool {
     let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let state = containers.find(|container| container.name == CONTAINER).and_then(|container| container.state.as_ref());
     state.is_some_and(|state| state.waiting.as_ref().is_none_or(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff")))
-}
-
-fn is_ready(pod: &Pod) -> bool {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    pod.metadata.deletion_timestamp.is_none() && conditions.any(|found| found.type_ == "Ready" && found.status == "True")
 }
 
 /// The pod of the primary, unless CloudNativePG is replacing it.
