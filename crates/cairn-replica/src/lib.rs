@@ -26,6 +26,7 @@
 
 pub mod catalog_port;
 pub mod checkpoint;
+mod corrections;
 pub mod data_path;
 mod hold;
 pub mod jobs;

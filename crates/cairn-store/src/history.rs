@@ -28,7 +28,7 @@ pub use self::query::{Change, Coverage, Gap, HistoryPage, HistoryQuery, Selectio
 pub use self::recording::REWIND;
 pub(crate) use self::recording::{CommitError, HistoryName, Recording};
 pub use self::rows::Position;
-pub use self::saving::ENTRIES_LOST;
+pub use self::saving::{ENTRIES_LOST, forget_running_gateways};
 pub use crate::author::STORE_ADMINISTRATOR;
 use crate::core::Core;
 use crate::databases::Databases;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::migration::MigrationMark;
 pub use self::registry::*;
+use crate::state::{Table, tables};
 use crate::{
     Catalog, CatalogError, CatalogFuture, CatalogResult, FoundNote, Generations, ListNoteEntries, Page, SaveNote,
     SaveNoteEntries, with_timeout,
@@ -64,6 +65,12 @@ impl Kind {
 
     const fn bytes(self) -> Note<Bytes> {
         self.encoded(Bytes::clone, |_, text| Ok(text.clone()))
+    }
+
+    /// The tables that hold the note and its entries, each with the prefix of their keys.
+    #[must_use]
+    pub fn rows(self) -> [(Table, Bytes); 2] {
+        [(tables::NOTES, Bytes::from(self.name)), (tables::NOTE_ENTRIES, crate::state::notes::entry_key(self.name, &[]))]
     }
 
     /// The note of this kind, which holds a `T` as JSON.

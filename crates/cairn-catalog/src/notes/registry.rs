@@ -42,6 +42,16 @@ pub const MIGRATION: Note<MigrationMark> =
 pub const BACKUP_RUN: Note<Bytes> = Kind::new("backup-", 1, Refuse, FirstWins).bytes();
 /// The time of the last complete backup's snapshot, in milliseconds since the Unix epoch.
 pub const LAST_BACKUP: Note<u64> = Kind::new("backup", 1, Discard, Retry(usize::MAX)).json();
+/// The running or most recent run of a backup.
+pub const LATEST_BACKUP_RUN: Kind = Kind::new("latest-backup-1", 1, Discard, Retry(32));
+/// When and where the gateways back the store up.
+pub const BACKUP_SCHEDULE: Kind = Kind::new("scheduled-backup-1", 1, Discard, Retry(32));
+/// The catalog time until which no gateway deletes a blob, in milliseconds (S5).
+pub const HOLD: Note<u64> = Kind::new("hold-1", 1, Discard, Retry(32)).json();
+/// The ID of the master key that was current at the latest export (S6).
+pub const EXPORTED_KEY: Note<String> = Kind::new("exported-key-1", 1, Discard, Retry(32)).json();
+/// Its entries are the blobs that an audit has corrected, each with this note's revision at that time (S6). Its text is empty.
+pub const CORRECTIONS: Note<Bytes> = Kind::new("corrections-1", 1, Refuse, Retry(32)).bytes();
 
 /// Its entries are the known losses (B15). Its text is empty.
 pub const LOSSES: Note<Bytes> = Kind::new("losses", 1, Refuse, Retry(32)).bytes();

@@ -33,10 +33,15 @@ fn the_names_are_stable() {
         (ROOT_KEY.kind, "root"),
         (MIGRATION.kind, "moving"),
         (BACKUP_RUN.kind, "backup-"),
+        (CORRECTIONS.kind, "corrections-1"),
         (LOSSES.kind, "losses"),
     ];
     let disposable = [
         (LAST_BACKUP.kind, "backup"),
+        (LATEST_BACKUP_RUN, "latest-backup-1"),
+        (BACKUP_SCHEDULE, "scheduled-backup-1"),
+        (HOLD.kind, "hold-1"),
+        (EXPORTED_KEY.kind, "exported-key-1"),
         (LAST_SERVED.kind, "last-served"),
         (VOLUME_SERVERS_CHECKED.kind, "volume-servers-checked"),
         (RECONCILED_NAMES, "bucket-names-1"),

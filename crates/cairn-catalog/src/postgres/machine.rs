@@ -212,6 +212,11 @@ impl PostgresMachine {
         Ok(unsigned(deleted))
     }
 
+    /// A snapshot that has every acknowledged commit (R1).
+    pub fn snapshot(&self) -> CatalogFuture<'_, super::PostgresSnapshot> {
+        Box::pin(super::PostgresSnapshot::take(&self.inner.pool))
+    }
+
     /// All rows of all tables from one snapshot, in the embedded backend's encoding. Used by invariant checks.
     pub async fn rows(&self) -> CatalogResult<Vec<Write>> {
         let pool = &self.inner.pool;

@@ -38,6 +38,7 @@ mod rows;
 mod schema;
 mod sessions;
 mod settings;
+mod snapshot;
 mod statements;
 mod test_commits;
 mod timekeeper;
@@ -68,6 +69,7 @@ pub use inspect::{InactiveSlot, Inspected, ServerAddresses, inspect, server_addr
 pub use peek::peek_note;
 pub use schema::migrate;
 pub use settings::{ConnectionString, Endpoint, Failover, PostgresSettings, Primary, Replication, ServerInstance};
+pub use snapshot::PostgresSnapshot;
 pub use test_commits::TestCommits;
 pub use tls::TlsSettings;
 pub use upkeep::{HeldSnapshot, Upkeep};

@@ -16,7 +16,7 @@ use tokio_postgres::types::ToSql;
 use super::columns::{BLOB, USAGE, VERSION, VersionColumns, blob_record, unsigned, usage_record};
 use super::connection::Connection;
 use super::failure::Failure;
-use super::row_cache::{MissingRange, RowCache};
+use super::row_cache::{MissingRange, RowCache, Span};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Table;
 use crate::state::tables::{Key, SqlShape};
@@ -345,6 +345,18 @@ pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Ve
         }
         fetch_missing(connection, &mut cache, Purpose::Read).await?;
     }
+}
+
+/// The first rows of a table whose keys are at least `from`.
+pub(super) async fn rows_from(
+    connection: &Connection,
+    table: Table,
+    from: Vec<u8>,
+    limit: i64,
+) -> Result<Vec<(Bytes, Bytes)>, Failure> {
+    let fetch = range(MissingRange { span: Span { table, from: from.clone(), to: None }, from, limit }, Purpose::Read)?;
+    let rows = fetching(connection, &fetch.text, &fetch.parameters).await?;
+    Ok(rows.iter().map(|row| read(fetch.layout, row)).collect::<CatalogResult<_>>()?)
 }
 
 /// A statement that fetches the rows with these keys.

@@ -41,7 +41,7 @@ pub(super) fn save(transaction: &mut Transaction<'_>, request: SaveNote) -> Cata
     Ok(true)
 }
 
-fn entry_key(name: &str, key: &[u8]) -> Bytes {
+pub(crate) fn entry_key(name: &str, key: &[u8]) -> Bytes {
     Key::default().then_escaped(name.as_bytes()).then(key).bytes()
 }
 

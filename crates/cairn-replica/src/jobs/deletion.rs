@@ -150,7 +150,7 @@ impl Deletion {
         let DuePage { page, overdue } = catalog.deletions_due(self.zone, self.from.take(), self.config.page).await?;
         // Check for a backup's hold after the listing. A hold that starts later does not cover the listed blobs, because they are
         // no longer live (S5).
-        if self.replicator.is_held() {
+        if self.replicator.is_held() || (!page.blobs.is_empty() && self.replicator.has_shared_hold().await?) {
             self.context.set(DELETION_OVERDUE_SECONDS, 0);
             return Ok(false);
         }

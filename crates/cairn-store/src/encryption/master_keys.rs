@@ -184,7 +184,7 @@ impl Store {
     }
 
     /// The ring for encrypting a record. Another gateway may have rotated the master key, so the catalog says which is current.
-    pub(crate) async fn sealing_ring(&self) -> StoreResult<Arc<KeyRing>> {
+    pub async fn sealing_ring(&self) -> StoreResult<Arc<KeyRing>> {
         let record: Option<MasterKeyRecord> = self.current_setting("").await?;
         let ring = self.settings.key_ring();
         let Some(record) = record else { return Ok(ring) };

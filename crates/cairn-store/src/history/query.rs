@@ -172,6 +172,13 @@ impl History {
         Ok(summaries)
     }
 
+    /// Makes all gateways save the entries that they have in memory, as far as they respond.
+    pub async fn save_all(&self) -> CatalogResult<()> {
+        // This gateway reports even if it has no entries, which shows that it has not crashed.
+        self.saver.lock().await.last_save = None;
+        Box::pin(self.collect_once()).await.map(drop)
+    }
+
     /// Queries that wait together share one collection, so that many of them cause few commits.
     async fn collect_once(&self) -> CatalogResult<Collected> {
         let arrived = Instant::now();

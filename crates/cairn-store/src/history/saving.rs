@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::CatalogResult;
-use cairn_catalog::notes::{HISTORY, Note};
+use cairn_catalog::notes::{HISTORY, Note, NoteAccess};
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
@@ -130,6 +130,16 @@ impl Head {
     }
 }
 
+/// Removes the gateways that ran at the time of a backup from the list in the restored history. They would count as crashed.
+pub async fn forget_running_gateways(notes: NoteAccess<'_>, taken_ms: u64) -> CatalogResult<()> {
+    let forget = |head: Option<Head>| {
+        let mut head = head?;
+        head.writers.retain(|_, writer| writer.saved < taken_ms);
+        Some(head)
+    };
+    NOTE.update(notes, forget).await.map(drop)
+}
+
 /// What the entries of a row have in common.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Source {
@@ -177,7 +187,7 @@ pub(super) struct Saver {
     /// The last [`Writer::saved`] of this gateway that the catalog has acknowledged.
     reported: Option<u64>,
     acknowledged: u64,
-    last_save: Option<Instant>,
+    pub(super) last_save: Option<Instant>,
     /// The entries that were saved since the start.
     saved: u64,
 }

@@ -230,8 +230,11 @@ impl Audit {
         }
         let ChunkData::Read(data) = self.read_variant(proved).await else { return Ok(None) };
         let right = proved.without(proved.differing.iter().copied());
+        // The first record survives a crash. The second one tells a backup that has read the wrong bytes in between (S6).
+        self.with_retries(|| self.replicator.record_correction(proved.blob.id)).await?;
         let is_replaced = write_again(&self.replicator, &proved.blob, right, proved.chunk, data).await == Ok(true);
         self.replicator.clear_chunk_cache();
+        self.with_retries(|| self.replicator.record_correction(proved.blob.id)).await?;
         Ok(is_replaced.then_some(proved.differing.len() as u64))
     }
 }
