@@ -391,7 +391,7 @@ groups:
           cairn_backup_failed{job="cairn"} == 1
           or time() - (cairn_backup_last_success_timestamp_seconds{job="cairn"} > 0) > 2 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The latest backup failed, or the last complete one is over two days old."}
+        annotations: {summary: "The latest backup failed or lacks its master key, or the last complete one is over two days old."}
       - alert: CairnProxyProtocolRejected
         expr: rate(cairn_s3_proxy_protocol_rejected_total{job="cairn"}[5m]) > 0
         for: 10m

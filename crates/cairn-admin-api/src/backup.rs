@@ -1,12 +1,15 @@
-//! Backups of an embedded store, and the export of its master keys.
+//! Backups of the store, and the export of its master keys.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Secret;
+use crate::{Credentials, Empty, Secret};
+
+/// The start of a destination that is a bucket.
+pub const BACKUP_URL_SCHEME: &str = "s3://";
 
 crate::endpoint::endpoints! {
-    /// Start a backup of an embedded store. Poll `GET /v1/backup`. Admin socket only.
+    /// Start a backup. Poll `GET /v1/backup`. Admin socket only.
     StartBackup body(NewBackup) -> Backup, outage: Unaffected
         = post("/v1/backup", "start a backup").fails(&[Exists]).socket_only()
             .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
@@ -14,26 +17,72 @@ crate::endpoint::endpoints! {
     /// Get the running or most recent backup.
     GetBackup -> Backup, outage: Unaffected = get("/v1/backup").fails(&[NotFound]);
 
-    /// Stop the running backup. The previous backup stays intact.
+    /// Stop the running backup. The earlier generations stay intact.
     StopBackup -> Backup, outage: Unaffected = delete("/v1/backup", "stop a backup").fails(&[NotFound]);
+
+    /// Remove the schedule of backups.
+    UnscheduleBackup -> BackupSchedule, outage: Unaffected
+        = delete("/v1/backup/schedule", "remove the schedule of backups").fails(&[NotFound]);
 
     /// Get the secret master keys of an embedded store. Admin socket only.
     ExportMasterKeys body(Empty) -> ExportedMasterKeys, outage: Unaffected
         = post("/v1/encryption/export-master-keys", "export the master keys").fails(&[InUse]).socket_only()
             .locking(&[crate::Lock::MasterKeys]);
+
+    /// Record that exported master keys are saved, which completes backups. Admin socket only.
+    RecordMasterKeyExport body(MasterKeyExport) -> Empty, outage: Unaffected
+        = post("/v1/encryption/record-export", "record an export of the master keys").socket_only();
 }
 
-/// A request to back up an embedded store.
+/// A request to back up the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewBackup {
-    /// The absolute path of the backup directory, on the gateway's machine. Its parent must exist.
+    /// The destination: an absolute path on the gateway's machine, whose parent must exist, or `s3://BUCKET/PREFIX`.
     pub directory: String,
+    /// The S3 service of a destination that is a bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<BackupRemote>,
+    /// For how long generations are kept. The default is the period of the destination's previous run, or 7 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_seconds: Option<u64>,
+    /// A cron expression in UTC. If this run succeeds, the gateways repeat it at these times, in place of any other schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
     /// The longest time for which deletion and compaction wait for the backup; 1 second to 7 days. The default is 6 hours.
     pub hold_seconds: Option<u64>,
     /// Continue a directory that this store wrote before it was copied or moved. The original can then no longer use it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub take_over: bool,
+}
+
+/// The S3 service that keeps a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupRemote {
+    /// The URL of the S3 API.
+    pub url: String,
+    /// The region in signatures. The default is `us-east-1`.
+    pub region: Option<String>,
+    /// Whether the bucket goes into the host name instead of the path.
+    #[serde(default)]
+    pub virtual_hosted: bool,
+    /// The CA certificates that verify the service, in PEM. The default is those of the gateway's system.
+    pub ca: Option<String>,
+    /// The access key.
+    pub credentials: Credentials,
+}
+
+/// When and where the gateways back the store up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupSchedule {
+    /// The cron expression, in UTC.
+    pub cron: String,
+    /// The destination.
+    pub directory: String,
+    /// The time of the next run (ISO 8601).
+    pub next: String,
 }
 
 /// Whether a backup is running, or its outcome.
@@ -46,7 +95,9 @@ pub enum BackupState {
     Done,
     /// The backup is durable, and has everything but some objects whose loss is accepted.
     Partial,
-    /// The run failed or was stopped. A previous backup in the directory is intact.
+    /// The backup is durable, but needs a master key that may exist only in the store. Saving that key completes it.
+    NeedsKey,
+    /// The run failed or was stopped. The earlier generations are intact.
     Failed,
 }
 
@@ -58,7 +109,7 @@ pub struct Backup {
     pub id: String,
     /// Whether it is running, or its outcome.
     pub state: BackupState,
-    /// The backup directory.
+    /// The destination.
     pub directory: String,
     /// What the backup holds. Absent until the catalog has been copied.
     pub contents: Option<BackupContents>,
@@ -66,7 +117,7 @@ pub struct Backup {
     pub blobs_copied: u64,
     /// The bytes of blobs that this run has copied.
     pub bytes_copied: u64,
-    /// The bytes of the blobs that the directory already had.
+    /// The bytes of the blobs that the destination already had.
     pub bytes_reused: u64,
     /// The first 100 of the objects that the backup lacks.
     #[serde(default)]
@@ -76,6 +127,18 @@ pub struct Backup {
     pub preserved: Vec<BackupObject>,
     /// Why the run failed.
     pub problem: Option<String>,
+    /// Why expired generations or their files were not removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pruning_problem: Option<String>,
+    /// When the store's last complete or partial backup was taken (ISO 8601).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_complete: Option<String>,
+    /// Whether that was over two days ago.
+    #[serde(default)]
+    pub old: bool,
+    /// The store's schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<BackupSchedule>,
 }
 
 /// What a backup holds.
@@ -84,6 +147,9 @@ pub struct Backup {
 pub struct BackupContents {
     /// The ID of the store.
     pub store: String,
+    /// The number of the generation. It is 0 until the run has written it, and for a backup of release 0.7.0 or earlier.
+    #[serde(default)]
+    pub generation: u64,
     /// The backup has every write that was acknowledged before this time (ISO 8601).
     pub taken: String,
     /// The number of catalog rows. They include the data of small objects.
@@ -113,6 +179,14 @@ pub struct BackupObject {
     pub version_id: Option<String>,
     /// The ID of an incomplete upload.
     pub upload_id: Option<String>,
+}
+
+/// An export that has reached its file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MasterKeyExport {
+    /// The ID of its first key.
+    pub id: String,
 }
 
 /// A master key with its secret.

@@ -22,6 +22,7 @@ use http::header::{AUTHORIZATION, SERVER};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
+pub use self::commands::backup::warning as backup_warning;
 use self::endpoint::Endpoint;
 pub use self::progress::{Progress, percent};
 pub use self::render::catalog_time_notice;

@@ -10,8 +10,9 @@ use cairn_s3::S3Service;
 use cairn_types::ZoneName;
 use futures::future::BoxFuture;
 
+use crate::backups::{self, Backups};
 use crate::trace::Tracer;
-use crate::{ApiError, ApiResult, Backups, LoadTarget, Services, TokenSource, admission, caller, locks, migration};
+use crate::{ApiError, ApiResult, LoadTarget, Services, TokenSource, admission, caller, locks, migration};
 
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
@@ -67,8 +68,7 @@ pub struct Admin {
     vault_wait: parking_lot::Mutex<Option<String>>,
     /// The most recent migration since the gateway started.
     pub(crate) migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
-    /// The backups of an embedded store.
-    pub backups: Backups,
+    pub(crate) backups: Backups,
     /// Warnings about what the gateway's manifests declare but the gateway has not created.
     pub(crate) manifest_findings: parking_lot::Mutex<Vec<String>>,
     /// The last count of the catalog's servers, and when it ended.
@@ -134,8 +134,8 @@ impl Admin {
         }
     }
 
-    /// Records that the store is open, and starts the jobs that delete tenants and relay traces. `name` is the gateway's name in
-    /// traces.
+    /// Records that the store is open, and starts the jobs that delete tenants, schedule backups and relay traces. `name` is the
+    /// gateway's name in traces.
     pub fn open(
         self: &Arc<Self>,
         services: Services,
@@ -146,6 +146,7 @@ impl Admin {
         let tracer = Tracer::start(&services, name);
         let services = &self.opened.get_or_init(|| Opened { services, s3: s3.downgrade(), console, tracer }).services;
         services.directory.start(Arc::<Self>::downgrade(self));
+        services.first.store.jobs().start(backups::schedule::job(Arc::downgrade(self)));
         services
     }
 

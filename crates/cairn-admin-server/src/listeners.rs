@@ -66,6 +66,6 @@ impl Listeners {
         {
             tracing::warn!("shut down during an admin change; check whether it took effect");
         }
-        self.admin.backups.stop().await;
+        self.admin.backups.shut_down().await;
     }
 }

@@ -1,33 +1,49 @@
-//! Backs up an embedded store while it serves, and builds a new store from the backup (S5 to S7, ADR 44, ADR 59).
+//! Backs up a store while it serves, and builds a new store from the backup (S5 to S7, S10, ADR 44, ADR 59, ADR 126).
 //!
-//! A backup has what a [migration](crate::migration) copies: the rows of the copied tables, and one copy of each live blob. The
-//! rows come from one snapshot of the catalog. Secrets stay encrypted, and the master keys are not included.
+//! A backup has what a [migration](crate::migration) copies: the rows of the copied tables, and one copy of each live blob. It
+//! also has the bucket history. The rows come from one snapshot of each catalog database. Secrets stay encrypted, and the master
+//! keys are not included.
 //!
-//! All functions block on the disk. Do not call them from a task that serves requests.
+//! A run passes through `claim`, `rows`, `blobs` and `prune`. Below them, `catalog` and `records` encode the `files`, and
+//! `destination` stores those on a `medium`.
+//!
+//! With a directory, all functions block on the disk. Do not call them from a task that serves requests.
 
+mod blobs;
+mod catalog;
+mod cipher;
+mod claim;
 mod create;
+mod destination;
 mod files;
+mod medium;
 mod needs;
+mod prune;
+mod records;
 mod restore;
 mod rows;
+mod snapshot;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::CatalogError;
+use cairn_replica::catalog_port::PortError;
 use cairn_replica::transfer::TransferError;
 use cairn_store::api::StoreError;
 use cairn_types::codec::DecodeError;
 
-pub use self::create::{BackupProgress, BackupRun, last_backup_ms};
-pub use self::files::{ErasureCodedClass, Manifest};
+pub use self::create::{BackupProgress, BackupRun, RunOptions, Start, has_saved_keys, record_completion, record_export};
+pub use self::files::{ErasureCodedClass, Manifest, PROBE_PREFIX};
+pub use self::medium::{Directory, Medium, MediumFuture, NewFile};
 pub use self::needs::NamedObject;
 pub use self::restore::{Backup, Findings};
+pub use self::snapshot::{Source, SourceCatalog};
 
 /// Why a backup could not be created, verified or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The operating system refused an operation on a file.
+    /// The operating system or the remote refused an operation on a file.
     #[error("{}: {}", .0.display(), .1)]
     Io(PathBuf, io::Error),
     /// A file of the backup is missing or corrupt.
@@ -48,6 +64,12 @@ pub enum BackupError {
     /// Any other reason, with the next step.
     #[error("{0}")]
     Refused(String),
+}
+
+impl From<PortError> for BackupError {
+    fn from(error: PortError) -> Self {
+        Self::Store(StoreError::Unavailable(error.0))
+    }
 }
 
 type BackupResult<T> = Result<T, BackupError>;

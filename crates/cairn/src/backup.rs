@@ -1,5 +1,7 @@
-//! `cairn backup`. The gateway creates a backup. `verify` and `restore` work on the files, and need no gateway (ADR 44).
+//! `cairn backup`. The gateway creates a backup. The other commands work on the files, and need no gateway (ADR 44).
 
+mod clustered;
+mod source;
 mod trial;
 
 use std::fmt::Display;
@@ -11,15 +13,14 @@ use std::time::Duration;
 
 use cairn_admin_api::socket::SOCKET_NAME;
 use cairn_admin_api::{BackupContents, BackupObject, Failure, FailureCode};
-use cairn_admin_client::commands::backup::{self as online, describe, describe_lacking, exit_status};
+use cairn_admin_client::commands::backup::{self as online, Destination, describe, describe_lacking, exit_status};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult, Progress, count, percent};
 use cairn_admin_server::{backup_contents, backup_objects};
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::zone_directory;
-use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
+use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_engines::embedded::Engines;
-use cairn_engines::master_key::FileKeys;
 use cairn_maintenance::backup::{Backup, Findings};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -28,17 +29,18 @@ use cairn_types::ids::ZONE_COUNT;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use self::source::{Opened, Selection};
 use self::trial::Restored;
 use crate::config::ZoneSettings;
 use crate::data_directory::last_store::BOOKKEEPING;
 use crate::data_directory::{DataDirectory, configured_locations, parse_zone};
 use crate::master_key::options::VaultOptions;
-use crate::master_key::{KeyFile, unwrap_once};
 use crate::memory::Budget;
 use crate::{manifests, root_key};
 
 /// How long the restored store may take to close its session.
 const STOP_MAX: Duration = Duration::from_secs(10);
+const REVIVED_KEYS: &str = "Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.";
 
 /// The options of `cairn backup`.
 #[derive(Debug, Clone, Args)]
@@ -65,13 +67,20 @@ pub struct BackupOptions {
 enum BackupCommand {
     #[command(flatten)]
     Online(online::BackupCommand),
-    /// Read a whole backup and verify its checksums, without changing it; exits with 1 if it is damaged, and with 3 if it lacks
-    /// lost objects
+    /// List the generations of a backup
+    List {
+        #[command(flatten)]
+        destination: Destination,
+        /// The file with the master keys, which a backup at a remote needs
+        #[arg(long, value_name = "FILE")]
+        master_key_file: Option<PathBuf>,
+    },
+    /// Read a whole generation and verify its checksums, without changing it; exits with 1 if it is damaged, and with 3 if it
+    /// lacks lost objects
     Verify {
-        /// The backup directory
-        #[arg(value_name = "DIR")]
-        directory: PathBuf,
-        /// Also check that this file has the master keys that a restore needs
+        #[command(flatten)]
+        selection: Selection,
+        /// Also check that this file has the master keys that a restore needs; a backup at a remote requires it
         #[arg(long, value_name = "FILE")]
         master_key_file: Option<PathBuf>,
         /// Also restore the backup to a temporary store in this directory, audit that store, and delete it; needs three times the
@@ -79,17 +88,16 @@ enum BackupCommand {
         #[arg(long, value_name = "DIR", requires = "master_key_file")]
         restore_in: Option<PathBuf>,
     },
-    /// Build a new store from a backup; the data directory and the zones must be empty; exits with 3 if the backup lacks lost
+    /// Build a new store from a backup; its zones and its catalog must be empty; exits with 3 if the backup lacks lost
     /// objects
     Restore(RestoreOptions),
 }
 
 #[derive(Debug, Clone, Args)]
 struct RestoreOptions {
-    /// The backup directory
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
-    /// The file that `cairn admin master-key export` wrote
+    #[command(flatten)]
+    selection: Selection,
+    /// The file that `cairn admin master-key export` wrote, or a clustered store's master key file
     #[arg(long, value_name = "FILE")]
     master_key_file: PathBuf,
     /// A zone's directory, as given to `cairn serve`; set all three or none
@@ -150,7 +158,7 @@ impl BackupReport {
             let lines: Vec<&str> = report.damaged.iter().map(String::as_str).chain([summary]).collect();
             format!("{}{}{}\n", describe(&report.contents), describe_lacking(&report.contents, &report.lacking), lines.join("\n"))
         })?;
-        Ok(exit_status(report.contents.lacking_objects))
+        Ok(exit_status(report.contents.lacking_objects > 0))
     }
 }
 
@@ -169,43 +177,36 @@ fn failed(error: impl Display) -> Failure {
 }
 
 async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<ExitCode> {
-    let BackupOptions { file_zones, data, vault, command, .. } = options;
-    match command {
-        BackupCommand::Verify { directory, master_key_file, restore_in } => {
-            Box::pin(verify(&directory, master_key_file.as_deref(), restore_in.as_deref(), &vault, output)).await
+    let BackupOptions { config, file_zones, data, vault, command, .. } = options;
+    let clustered = config.filter(|_| file_zones.iter().any(|zone| zone.cluster.is_some()));
+    match (command, clustered) {
+        (BackupCommand::Online(command), _) => online::run(&Client::of_data(&data), output, command).await,
+        (BackupCommand::List { destination, master_key_file }, _) => {
+            source::list(&destination, master_key_file.as_deref(), &vault, output).await
         }
-        _ if file_zones.iter().any(|zone| zone.cluster.is_some()) => Err(Failure::invalid(
-            "The configuration describes a clustered store, and this command is only for embedded stores. Back up and restore \
-             PostgreSQL instead (docs/operations/clustered-backup.md).",
-        )),
-        BackupCommand::Online(command) => online::run(&Client::of_data(&data), output, command).await,
-        BackupCommand::Restore(options) if !options.zones.is_empty() && !file_zones.is_empty() => {
+        (BackupCommand::Verify { selection, master_key_file, restore_in }, _) => {
+            let opened = selection.open(master_key_file.as_deref(), &vault).await?;
+            Box::pin(verify(opened, restore_in.as_deref(), output)).await
+        }
+        (BackupCommand::Restore(options), _) if !options.zones.is_empty() && !file_zones.is_empty() => {
             Err(Failure::invalid("Zones are set both in the configuration file and with --zone. Use only one."))
         }
-        BackupCommand::Restore(options) if options.is_skipped(&data, &file_zones) => {
+        (BackupCommand::Restore(options), Some(_)) if options.if_empty => Err(Failure::invalid(
+            "--if-empty is for an embedded store. Restore a clustered store once, before its gateways start.",
+        )),
+        (BackupCommand::Restore(options), Some(config)) => Box::pin(restore_clustered(&config, &options, &vault, output)).await,
+        (BackupCommand::Restore(options), None) if options.is_skipped(&data, &file_zones) => {
             let text = || "A zone's directory is not empty, so nothing was restored.\n".to_owned();
             output.result(&serde_json::json!({ "skipped": true }), text).map(|()| ExitCode::SUCCESS)
         }
-        BackupCommand::Restore(options) => restore(&data, &file_zones, &options, &vault, output).await,
+        (BackupCommand::Restore(options), None) => Box::pin(restore(&data, &file_zones, &options, &vault, output)).await,
     }
-}
-
-async fn open(directory: &Path) -> ClientResult<Backup> {
-    Backup::open(Arc::new(RealDisk::new()), directory).await.map_err(failed)
-}
-
-/// Returns the keys that the backup needs, and all keys of the file.
-async fn select_keys(backup: &Backup, path: &Path, vault: &VaultOptions) -> ClientResult<(Vec<MasterKey>, FileKeys)> {
-    let file = KeyFile::read(path, vault.client().map_err(Failure::invalid)?).map_err(Failure::invalid)?;
-    let file = unwrap_once(Some(&file)).await.map_err(failed)?;
-    let ring = file.ring().ok_or_else(|| Failure::invalid("the master key file is empty"))?;
-    Ok((backup.select_keys(&ring).map_err(Failure::invalid)?, file))
 }
 
 /// Returns a function that shows how many of the backup's bytes are done.
 fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMut(u64) + use<> {
     let mut progress = Progress::new(output);
-    let total = backup.manifest.blob_bytes;
+    let total = backup.manifest.total(|database| database.blob_bytes);
     let mut shown = None;
     move |done| {
         if shown != Some(done) {
@@ -215,20 +216,10 @@ fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMu
     }
 }
 
-async fn verify(
-    directory: &Path,
-    key_file: Option<&Path>,
-    restore_in: Option<&Path>,
-    vault: &VaultOptions,
-    output: Output,
-) -> ClientResult<ExitCode> {
-    let backup = open(directory).await?;
-    let keys = match key_file {
-        Some(file) => select_keys(&backup, file, vault).await?.0,
-        None => Vec::new(),
-    };
+async fn verify(opened: Opened, restore_in: Option<&Path>, output: Output) -> ClientResult<ExitCode> {
+    let Opened { backup, directory, keys, .. } = opened;
     let restore_in = match restore_in {
-        Some(parent) => Some(trial::check_location(&backup, directory, parent).await?),
+        Some(parent) => Some(trial::check_location(&backup, directory.as_slice(), parent).await?),
         None => None,
     };
     let findings = backup.verify(progress(output, &backup, "Verifying the backup.")).await.map_err(failed)?;
@@ -242,7 +233,7 @@ async fn verify(
         "The backup is DAMAGED.".to_owned()
     } else if let Some(restored) = &restored {
         restored.text()
-    } else if key_file.is_some() {
+    } else if !keys.is_empty() {
         format!("{subject} is intact, and the master key file has its keys.")
     } else {
         format!("{subject} is intact. Add --master-key-file to check the keys too.")
@@ -252,10 +243,33 @@ async fn verify(
         return Ok(status);
     }
     Err(failed(format!(
-        "{} damaged. Move the listed data files away and run the backup again. If the store is lost, restore with \
-         --skip-damaged.",
+        "{} damaged. Move the listed data files away and run the backup again. If the store is lost, restore another \
+         --generation, or add --skip-damaged.",
         count(damaged, "file is", "files are")
     )))
+}
+
+async fn restore_clustered(
+    config: &Path,
+    options: &RestoreOptions,
+    vault: &VaultOptions,
+    output: Output,
+) -> ClientResult<ExitCode> {
+    let Opened { backup, .. } = options.selection.open(Some(&options.master_key_file), vault).await?;
+    let progress = progress(output, &backup, "Restoring the backup.");
+    let Some(findings) = clustered::restore(&backup, config, options.skip_damaged, progress).await? else {
+        return Err(Failure::invalid(
+            "The catalog is not empty, because a gateway has served it or a restore has begun. Nothing was restored. See \
+             docs/operations/backup-and-restore.md#restore-a-clustered-store.",
+        ));
+    };
+    let summary = format!(
+        "Restored the store{}. Start its gateways.\n{REVIVED_KEYS}\nCairn deletes nothing until you have checked the store's \
+         settings (docs/operations/backup-and-restore.md#confirm-a-copy), and have run the command that `cairn admin catalog \
+         status` prints.",
+        describe_losses(&findings)
+    );
+    BackupReport::print(output, &backup, findings, None, &summary)
 }
 
 async fn restore(
@@ -265,37 +279,35 @@ async fn restore(
     vault: &VaultOptions,
     output: Output,
 ) -> ClientResult<ExitCode> {
-    let backup = open(&options.directory).await?;
-    let (keys, file) = select_keys(&backup, &options.master_key_file, vault).await?;
+    let Opened { backup, directory, keys, file } = options.selection.open(Some(&options.master_key_file), vault).await?;
+    backup.check_databases(1).map_err(Failure::invalid)?;
     let data = std::path::absolute(data).map_err(failed)?;
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
     let directories: Vec<&Path> = zones.iter().map(|zone| zone.path.as_path()).chain([data.as_path()]).collect();
-    check_empty(&directories, &data, &options.directory)?;
+    check_empty(&directories, &data, directory.as_deref())?;
     let locked = DataDirectory::open(&data, "--data").await.map_err(failed)?;
     // A gateway may have created a store before the lock was taken.
-    check_empty(&directories, &data, &options.directory)?;
+    check_empty(&directories, &data, directory.as_deref())?;
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
     let fill = async |engines: &Engines, store: &Store| {
         locked.record_store(Some((engines.log.store(), &zones))).map_err(failed)?;
         engines.key_shares.install(&keys, &file).await.map_err(failed)?;
         let progress = progress(output, &backup, "Restoring the backup.");
-        let findings = backup.restore(store, options.skip_damaged, progress).await.map_err(failed)?;
+        let findings = backup.restore(&[store], options.skip_damaged, progress).await.map_err(failed)?;
         let generations = store.storage().query(|catalog| catalog.generations()).await.map_err(failed)?;
         ClientResult::Ok((findings, generations.now))
     };
     let (findings, generation) = Box::pin(with_new_store(&backup, &zones, &keys, fill)).await.map_err(|failure| {
         failed(format!(
-            "The restore failed: {}. Empty the zones' directories before you try again. `cairn backup verify {}` lists damaged \
-             files, and --skip-damaged restores the rest.",
-            failure.message,
-            cairn_config::command::quoted_path(&options.directory)
+            "The restore failed: {}. Empty the zones' directories before you try again. `cairn backup verify DESTINATION` lists \
+             damaged files, and --skip-damaged restores the rest.",
+            failure.message
         ))
     })?;
     let lost = describe_losses(&findings);
     let with_vault = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
     let summary = format!(
-        "Restored the store to {}{lost}. Start it{with_vault}.\n{}\
-         Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.\n\
+        "Restored the store to {}{lost}. Start it{with_vault}.\n{}{REVIVED_KEYS}\n\
          Cairn deletes nothing until you have checked the store's settings \
          (docs/operations/backup-and-restore.md#confirm-a-copy) and confirmed it:\n  cairn admin catalog reviewed {generation}",
         data.display(),
@@ -337,13 +349,13 @@ fn describe_omissions(backup: &Backup, data: &Path) -> String {
 }
 
 /// Checks that the store's directories are outside the backup, and hold nothing but each other and the files that a backup omits.
-fn check_empty(directories: &[&Path], data: &Path, backup: &Path) -> ClientResult<()> {
+fn check_empty(directories: &[&Path], data: &Path, backup: Option<&Path>) -> ClientResult<()> {
     let kept = [data.join(root_key::FILE_NAME), manifests::credentials_directory(data), data.join(SOCKET_NAME)];
-    let backup = backup.canonicalize().map_err(failed)?;
+    let backup = backup.map(Path::canonicalize).transpose().map_err(failed)?;
     for directory in directories {
         let refused = |reason: &str| Failure::invalid(format!("{} {reason}. Nothing was changed.", directory.display()));
         let nearest_existing = directory.ancestors().find_map(|path| path.canonicalize().ok());
-        if nearest_existing.is_some_and(|path| path.starts_with(&backup)) {
+        if nearest_existing.zip(backup.as_ref()).is_some_and(|(path, backup)| path.starts_with(backup)) {
             return Err(refused("is inside the backup. Name another directory"));
         }
         let entries = match std::fs::read_dir(directory) {
@@ -393,7 +405,9 @@ async fn with_new_store<T>(
     let budget = Budget::of_process();
     let engines = Engines::open(&environment, zones, budget.engines(budget.key_value())).await.map_err(failed)?;
     let filled = async {
-        Backup::begin_restore(&*engines.catalog).await.map_err(failed)?;
+        if !Backup::begin_restore(&*engines.catalog).await.map_err(failed)? {
+            return Err(failed("the zones hold a store"));
+        }
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
             zones: engines.zones(),

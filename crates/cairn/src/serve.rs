@@ -235,6 +235,10 @@ async fn open(
     config.lifecycle.is_held = manifests.map_or_default(Startup::lifecycle_hold);
     let store = open_store(environment, engines, &keys, &config, options.encrypt_new_store).await?;
     let root = Box::pin(root.apply(environment, &store, &engines.catalog())).await?;
+    if engines.catalog().is_shared() {
+        // A restore may have found the catalog empty until now (S6).
+        check_migration_state(&*engines.catalog(), options.serve_migrated).await?;
+    }
     let own = OwnParts {
         endpoints: endpoints(options, s3_address, setup.tls.is_some()),
         root_key: root.key.as_ref().map(|key| key.credentials.clone()),
@@ -390,7 +394,8 @@ async fn check_migration_state(catalog: &Catalog, is_forced: bool) -> Result<(),
     }
     let refusal = match moved {
         MigrationState::Restoring => {
-            "this store is the target of an unfinished restore of a backup. Empty its directories, and restore it again."
+            "this store is the target of an unfinished restore of a backup. If no restore is running, empty the store, and \
+             restore it again (docs/operations/backup-and-restore.md#restore)."
         }
         MigrationState::Migrated if !is_forced => {
             "this store was migrated to another store. Start Cairn with the target's configuration. The old data is \

@@ -144,6 +144,8 @@ CALLS = [
     Call("POST catalog/reviewed", {"database": 0, "generation": "$generation"}),
     Call("POST backup", {"directory": "unused"}),
     *(Call(f"{method} {name}") for name in ["backup", "migration"] for method in ["GET", "DELETE"]),
+    Call("DELETE backup/schedule"),
+    Call("POST encryption/record-export", {"id": "unused"}),
     Call("POST migration", {"configuration": "unused"}),
     Call("POST migration/finish", {}),
 ]
@@ -163,6 +165,7 @@ JOBS = {
         corruption-reports deletion delivery discard fault-watch heartbeat identity-check incarnations job-control late-copies
         lifecycle losses orphans parts previews quarantine recovery repair repair-pace scrub seals storage-classes survey trash
         volume-index wal-switch write-probe""",
-    UNAFFECTED: "certificates console-sessions console-traffic history history-pruning metering rate-limits trace vault-check",
+    UNAFFECTED: """backup-schedule certificates console-sessions console-traffic history history-pruning metering rate-limits
+        trace vault-check""",
     SKIPS: "bucket-names bucket-sizes import server-access-logs tenant-deletion",
 }

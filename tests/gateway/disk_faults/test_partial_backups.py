@@ -39,7 +39,6 @@ class Backups(Faults):
         eventually("the losses are known and accepted", are_accepted)
 
     def restore(self, store: Store, lacking: list[str]) -> Store:
-        store.admin("master-key export key")
         self.backup(store, "verify backup --master-key-file key --restore-in .", PARTIAL, "The backup restores", *lacking)
         restored = Store(self, "restored")
         restored.objects = store.objects
@@ -54,6 +53,7 @@ class Backups(Faults):
         store = Store(self).start()
         store.pause("scrub")
         store.put("early", size=SMALL)
+        store.admin("master-key export key")
         self.backup(store, "create backup", 0)
         store.put("intact", size=SMALL)
         store.put("returns", size=SMALL)
@@ -87,6 +87,7 @@ class Backups(Faults):
     def test_a_backup_survives_corrupt_catalogs_and_keeps_a_lost_small_object(self) -> None:
         store = Store(self).start()
         store.put("early", size=9_000)
+        store.admin("master-key export key")
         self.backup(store, "create backup", 0)
         # While the backup reads these, Cairn begins to replace the corrupt catalog from which the backup has its snapshot.
         store.put("between", 2500 if LONG else 0, 16_000)

@@ -1,13 +1,41 @@
 """The audit finds the objects that have another history's bytes in valid frames (B13)."""
 
+import json
+
 from gateway.disk_faults.damaged_by_migration import RIGHT, WRONG, thaw
-from gateway.disk_faults.embedded import SMALL, Faults, Store
-from harness import BUCKET
+from gateway.disk_faults.embedded import SMALL, Faults, Store, records
+from harness import BUCKET, ZONES
 
 AUDIT = "data-audit start --settle 1s"
 
 
+def falsify(store: Store, zone: str, data: bytes) -> None:
+    """Changes a zone's copy by a multiple of the CRC-32C polynomial, which its frame's checksum does not detect."""
+    copies = records(store.zones[zone])
+    (record,) = (found for found in copies if found.path.read_bytes().startswith(data[:64], found.offset + 128))
+    changed = int.from_bytes(data[:5], "little") ^ (0x82F63B78 << 1 | 1)
+    record.overwrite(128, changed.to_bytes(5, "little"))
+
+
 class WrongObjects(Faults):
+    def test_a_backup_copies_again_what_the_audit_has_corrected(self) -> None:
+        store = Store(self).start()
+        store.put("scan", 8, SMALL)
+        store.wait()
+        store.stop()
+        for zone in ZONES[:2]:
+            for data in store.objects.values():
+                falsify(store, zone, data)
+        store.start().wait()
+        store.admin("master-key export key")
+        create = f"cairn backup --data {store.name} create backup --json"
+        verify = "cairn backup verify backup --master-key-file key --restore-in . --generation 1"
+        self.output(create)
+        self.assert_fails(self.shell(verify), "found problems")
+        store.admin(AUDIT)
+        self.assertEqual([json.loads(self.output(create))["blobsCopied"] for _ in range(2)], [8, 0])
+        self.assertIn("The backup restores", self.output(verify))
+
     def test_the_audit_names_what_a_rehearsed_migration_has_damaged(self) -> None:
         store = thaw(Store(self)).start()
         store.wait()

@@ -161,8 +161,9 @@ CALLS = [
 
 # The operations that this store cannot run, by what they need.
 UNMEASURED = {
-    "embedded mode": "startBackup getBackup stopBackup startMigration getMigration stopMigration finishMigration",
-    "a master key that Cairn manages": "exportMasterKeys rewrapMasterKeys rotateMasterKey destroyMasterKey",
+    "embedded mode": "startMigration getMigration stopMigration finishMigration",
+    "a backup, which reads everything": "startBackup getBackup stopBackup unscheduleBackup",
+    "a master key that Cairn manages": "exportMasterKeys recordMasterKeyExport rewrapMasterKeys rotateMasterKey destroyMasterKey",
     "a fault": "discardEvents retryEvents noteRestored noteReviewed promoteServer giveUpVolumes replaceZone replaceMissing",
     "a second volume server": "drainServer",
     "an import in a later phase": "acceptImportFinding confirmImportSource forceImportSwitch switchImport",
@@ -171,9 +172,9 @@ UNMEASURED = {
 
 # The cost of a pass in a healthy store without clients.
 JOBS = {
-    CONSTANT: """compaction console-sessions console-traffic conversion corruption-reports deletion discard fault-watch
-        heartbeat history import incarnations job-control late-copies losses metering parts previews quarantine rate-limits
-        recovery repair repair-pace server-access-logs trace write-probe""",
+    CONSTANT: """backup-schedule compaction console-sessions console-traffic conversion corruption-reports deletion discard
+        fault-watch heartbeat history import incarnations job-control late-copies losses metering parts previews quarantine
+        rate-limits recovery repair repair-pace server-access-logs trace write-probe""",
     # A zone counts as offline until a new gateway has reached it, and the survey scans meanwhile.
     PAGED: """bucket-sizes delivery history-pruning lifecycle orphans scrub storage-classes tenant-deletion
         survey trash volume-index""",

@@ -34,7 +34,7 @@ class Embedded(WithVault):
         put_encrypted(gateway, "new")
         self.assertTrue(gateway.has("old") and gateway.has("new"))
         assert_fails(self, f"cairn doctor --data store {self.wrapped}", "cannot reach Vault", "Running gateways keep serving")
-        self.output("cairn backup --data store create backup")
+        self.assertEqual(self.shell("cairn backup --data store create backup").returncode, 3, "the key is not saved")
         self.assertIn("WARNING: it is unknown whether", self.output("cairn admin --data store master-key export exported"))
         self.assertEqual(gateway.admin("master-key status")["vault"]["state"], "unavailable")
         gateway.stop()
@@ -101,7 +101,7 @@ class Embedded(WithVault):
 
         self.output(f"{admin} rewrap new --vault-token-file admin-token; {admin} rewrap elsewhere {other_server}")
         self.assertEqual([self.vault.keys_of(file) for file in ["new", "elsewhere"]], [keys, keys])
-        self.output("cairn backup --data store create backup")
+        self.assertEqual(self.shell("cairn backup --data store create backup").returncode, 3, "the key is not saved")
         self.output(f"cairn backup verify backup --master-key-file new {self.vault.options()}")
         gateway.stop()
         gateway = self.serve(f"--master-key-file new {self.vault.options()}")

@@ -1,12 +1,16 @@
 //! The subcommands of `cairn backup` that need a running gateway.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cairn_admin_api::{Backup, BackupContents, BackupObject, BackupState, Failure, FailureCode, NewBackup, endpoints};
-use cairn_config::value::duration_in;
-use clap::Subcommand;
+use cairn_admin_api::{
+    BACKUP_URL_SCHEME, Backup, BackupContents, BackupObject, BackupRemote, BackupSchedule, BackupState, Failure, FailureCode,
+    NewBackup, endpoints,
+};
+use cairn_config::value::{InvalidValue, check_not_ambiguous, duration_in};
+use clap::{Args, Subcommand};
+use serde::Serialize;
 
 use super::existing::Existing;
 use crate::output::Output;
@@ -14,55 +18,142 @@ use crate::progress::{POLL_INTERVAL, Progress, percent};
 use crate::render::{bytes, count, printable, row, table_of};
 use crate::{Client, ClientResult};
 
-/// The exit status for a backup that lacks objects whose loss is accepted.
-const PARTIAL: u8 = 3;
+/// The exit status for a backup that lacks objects whose loss is accepted, or whose master key is not saved.
+const NEEDS_ATTENTION: u8 = 3;
+const SAVE_THE_KEY: &str = "Export the key with `cairn admin master-key export FILE`, or copy a clustered store's master key \
+    file. Keep it apart from the store, and run `cairn admin master-key confirm-backup`.";
+
+/// Where a backup is kept.
+#[derive(Debug, Clone, Args)]
+pub struct Destination {
+    /// A directory, or s3://BUCKET/PREFIX
+    #[arg(value_name = "DESTINATION")]
+    address: PathBuf,
+    /// The URL of the S3 API that has the bucket
+    #[arg(long, value_name = "URL", help_heading = "S3")]
+    s3: Option<String>,
+    /// A file with the access key, as for `remote create` [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE", requires = "s3", help_heading = "S3")]
+    credentials: Option<PathBuf>,
+    /// The region in signatures [default: us-east-1]
+    #[arg(long, requires = "s3", help_heading = "S3")]
+    region: Option<String>,
+    /// Put the bucket into the host name instead of the path, as some services require
+    #[arg(long, requires = "s3", help_heading = "S3")]
+    virtual_hosted: bool,
+    /// The CA certificates that verify the service, in PEM
+    #[arg(long, value_name = "FILE", requires = "s3", help_heading = "S3")]
+    remote_ca: Option<PathBuf>,
+}
+
+impl Destination {
+    /// The absolute path of a directory, or the URL of a bucket with its service.
+    pub fn resolve(&self) -> ClientResult<(String, Option<BackupRemote>)> {
+        let text = |path: &Path| path.to_str().map(str::to_owned).ok_or_else(|| Failure::invalid("the path is not valid UTF-8"));
+        let address = text(&self.address)?;
+        let is_url = address.contains(":/") && !address.starts_with(['/', '.']);
+        let bucket = address.split_at_checked(BACKUP_URL_SCHEME.len()).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("s3://"));
+        let (path, url) = match (bucket, &self.s3) {
+            (Some((_, path)), Some(url)) => (path.trim_end_matches('/'), url.trim().to_owned()),
+            (None, None) if !is_url => return Ok((text(&std::path::absolute(&self.address).map_err(Failure::invalid)?)?, None)),
+            _ => {
+                return Err(Failure::invalid(
+                    "Name a directory, or write s3://BUCKET/PREFIX and give the service's URL with --s3.",
+                ));
+            }
+        };
+        let ca = self.remote_ca.as_deref().map(cairn_config::file::read_pem).transpose().map_err(Failure::invalid)?;
+        let credentials = super::remote::read_credentials(self.credentials.as_deref())?;
+        let (region, virtual_hosted) = (self.region.clone(), self.virtual_hosted);
+        let remote = BackupRemote { url, region, virtual_hosted, ca: ca.map(|pem| pem.to_string()), credentials };
+        Ok((format!("{BACKUP_URL_SCHEME}{path}"), Some(remote)))
+    }
+}
+
+/// The options of a run.
+#[derive(Debug, Clone, Args)]
+pub struct RunArguments {
+    #[command(flatten)]
+    destination: Destination,
+    /// How far back a restore can go; later runs remember it, and 0 keeps only the newest generation [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_keep)]
+    keep: Option<Duration>,
+    /// The longest time for which deletion, compaction and vacuum wait for the backup; up to 7d [default: 6h]
+    #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_hours(7 * 24)))]
+    hold: Option<Duration>,
+    /// Continue a backup that this store wrote before it was moved or copied; only if it replaces the original
+    #[arg(long)]
+    take_over: bool,
+}
+
+fn parse_keep(text: &str) -> Result<Duration, InvalidValue> {
+    check_not_ambiguous(text)?;
+    duration_in(Duration::ZERO..=Duration::from_hours(100 * 365 * 24))(text)
+}
+
+impl RunArguments {
+    fn request(&self, schedule: Option<String>) -> ClientResult<NewBackup> {
+        let (directory, service) = self.destination.resolve()?;
+        let [hold_seconds, keep_seconds] = [self.hold, self.keep].map(|period| period.map(|period| period.as_secs()));
+        Ok(NewBackup { directory, service, keep_seconds, schedule, hold_seconds, take_over: self.take_over })
+    }
+}
 
 /// The subcommands of `cairn backup` that the gateway performs.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BackupCommand {
     /// Back up the store while it serves; later runs copy only new data
     ///
-    /// The gateway writes the files, so its user needs write access. The new backup replaces the directory's previous one when it
-    /// is complete. A restore also needs the file from `cairn admin master-key export`. Exits with 3 if the backup lacks
+    /// The gateway writes the files, so its user needs write access to a directory. Each run adds a generation, and removes the
+    /// expired ones. A restore also needs the master key. Exits with 3 until that key is exported, and if the backup lacks
     /// objects whose loss was accepted with `cairn admin loss accept`.
-    #[command(mut_arg(Existing::ID, |arg| arg.help("If a backup to this directory is already running, wait for that one")))]
+    #[command(mut_arg(Existing::ID, |arg| arg.help("If a backup to this destination is already running, wait for that one")))]
     Create {
-        /// A new or empty directory, or one with a backup of this store
-        #[arg(value_name = "DIR")]
-        directory: PathBuf,
-        /// The longest time for which deletion and compaction wait for the backup; up to 7d [default: 6h]
-        #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_hours(7 * 24)))]
-        hold: Option<Duration>,
-        /// Continue a directory that this store wrote before it was moved or copied; only if it replaces the original
-        #[arg(long)]
-        take_over: bool,
+        /// What the run does.
+        #[command(flatten)]
+        run: RunArguments,
         /// Whether it may exist.
         #[command(flatten)]
         existing: Existing,
     },
-    /// Show the running or most recent backup; exits with 1 if it failed, and with 3 if it lacks lost objects
+    /// Back up the store now, and from then on every night; this replaces any other schedule
+    Schedule {
+        /// What each run does.
+        #[command(flatten)]
+        run: RunArguments,
+        /// The times of the runs, as a cron expression in UTC
+        #[arg(long, value_name = "EXPRESSION", default_value = "0 2 * * *")]
+        cron: String,
+    },
+    /// Remove the schedule; the backup stays
+    Unschedule,
+    /// Show the running or most recent backup; exits with 1 if it failed, and with 3 if it is not complete
     Status,
-    /// Stop the running backup; the previous backup stays intact
+    /// Stop the running backup; the earlier generations stay intact
     Stop,
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<ExitCode> {
     let backup = match command {
-        BackupCommand::Create { directory, hold, take_over, existing } => {
-            let path = std::path::absolute(&directory).unwrap_or(directory);
-            let directory = path.to_str().ok_or_else(|| Failure::invalid("the path is not valid UTF-8"))?.to_owned();
-            let request = NewBackup { directory, hold_seconds: hold.map(|hold| hold.as_secs()), take_over };
-            let started = start(client, request, existing).await?;
-            follow(client, output, started).await?
+        BackupCommand::Create { run, existing } => {
+            follow(client, output, start(client, run.request(None)?, existing).await?).await?
+        }
+        BackupCommand::Schedule { run, cron } => {
+            follow(client, output, client.call(endpoints::StartBackup(run.request(Some(cron))?)).await?).await?
+        }
+        BackupCommand::Unschedule => {
+            let removed = client.call(endpoints::UnscheduleBackup()).await?;
+            let text = || format!("The gateways no longer back the store up to {}.\n", removed.directory);
+            return output.result(&removed, text).map(|()| ExitCode::SUCCESS);
         }
         BackupCommand::Status => client.call(endpoints::GetBackup()).await?,
         BackupCommand::Stop => {
             let backup = client.call(endpoints::StopBackup()).await?;
             let text = match backup.state {
-                BackupState::Running => "The backup has not stopped yet. Check whether its disk responds.\n",
-                BackupState::Done | BackupState::Partial => "The backup was complete before it could be stopped.\n",
+                BackupState::Running => "The backup has not stopped yet. Check whether its destination responds.\n",
                 BackupState::Failed => "Stopped the backup. The next run reuses what was copied.\n",
+                _ => "The backup was written before it could be stopped.\n",
             };
             return output.result(&backup, || text.to_owned()).map(|()| ExitCode::SUCCESS);
         }
@@ -70,7 +161,7 @@ pub async fn run(client: &Client, output: Output, command: BackupCommand) -> Cli
     report(output, &backup)
 }
 
-/// Starts a backup. With `--ignore-existing`, it returns a backup that is already running to the same directory.
+/// Starts a backup. With `--ignore-existing`, it returns a backup that is already running to the same destination.
 async fn start(client: &Client, request: NewBackup, existing: Existing) -> ClientResult<Backup> {
     let directory = request.directory.clone();
     match client.call(endpoints::StartBackup(request)).await {
@@ -88,25 +179,81 @@ fn report(output: Output, backup: &Backup) -> ClientResult<ExitCode> {
     if let Some(problem) = problem {
         return Err(Failure::new(FailureCode::Other, format!("The backup failed: {problem}.")));
     }
-    let lacking = match contents {
-        Some(contents) if backup.state == BackupState::Partial => contents.lacking_objects,
-        _ => 0,
-    };
-    output.result(backup, || match contents {
-        Some(contents) if backup.state != BackupState::Running => {
-            let outcome = if lacking == 0 { "complete" } else { "PARTIAL" };
-            let details =
-                describe(contents) + &describe_lacking(contents, &backup.lacking) + &describe_preserved(&backup.preserved);
-            format!("The backup in {directory} is {outcome}. {}\n{details}", copied(backup))
+    output.result(backup, || {
+        let mut text = match contents {
+            Some(contents) if backup.state != BackupState::Running => {
+                let outcome = match backup.state {
+                    BackupState::Done => "complete",
+                    BackupState::Partial => "PARTIAL",
+                    _ => "INCOMPLETE, because a restore needs the master key",
+                };
+                let details =
+                    describe(contents) + &describe_lacking(contents, &backup.lacking) + &describe_preserved(&backup.preserved);
+                format!("The backup in {directory} is {outcome}. {}\n{details}", copied(backup))
+            }
+            _ => format!("A backup to {directory} is running. {}\n", copied(backup)),
+        };
+        let key = (backup.state == BackupState::NeedsKey).then(|| SAVE_THE_KEY.to_owned());
+        let pruning = backup.pruning_problem.as_ref().map(|problem| format!("Expired generations still take space: {problem}."));
+        for line in [backup.schedule.as_ref().map(describe_schedule), pruning, key].into_iter().flatten() {
+            text += &line;
+            text.push('\n');
         }
-        _ => format!("A backup to {directory} is running. {}\n", copied(backup)),
+        text
     })?;
-    Ok(exit_status(lacking))
+    Ok(exit_status(matches!(backup.state, BackupState::Partial | BackupState::NeedsKey)))
 }
 
-/// The exit status of a command that has succeeded. `lacking` is the number of objects that its backup lacks.
-pub fn exit_status(lacking: u64) -> ExitCode {
-    if lacking == 0 { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) }
+/// The exit status of a command that has succeeded.
+pub fn exit_status(is_incomplete: bool) -> ExitCode {
+    if is_incomplete { ExitCode::from(NEEDS_ATTENTION) } else { ExitCode::SUCCESS }
+}
+
+fn describe_schedule(BackupSchedule { cron, directory, next }: &BackupSchedule) -> String {
+    format!("The next run to {directory} starts at {next} ({cron}).")
+}
+
+/// The line of `cairn status` about the backup.
+pub(super) fn summary(latest: Option<&Backup>) -> String {
+    let Some(Backup { last_complete, schedule, .. }) = latest else {
+        return "none; see docs/operations/backup-and-restore.md".to_owned();
+    };
+    let last = last_complete.as_ref().map_or_else(|| "none is complete".to_owned(), |time| format!("taken at {time}"));
+    let next = schedule.as_ref().map_or_else(|| "none is scheduled".to_owned(), |schedule| format!("next at {}", schedule.next));
+    format!("{last}; {next}")
+}
+
+/// What an administrator must know of the store's backup, if anything.
+pub fn warning(backup: &Backup) -> Option<String> {
+    match backup.state {
+        BackupState::Failed => Some("The last backup failed; see `cairn backup status`.".to_owned()),
+        BackupState::NeedsKey => Some(format!("The last backup cannot be restored without the master key. {SAVE_THE_KEY}")),
+        _ => backup.old.then(|| "The last complete backup is over two days old; see `cairn backup status`.".to_owned()),
+    }
+}
+
+/// One generation in `cairn backup list`.
+#[derive(Serialize)]
+pub struct GenerationRow {
+    /// Its number.
+    pub generation: u64,
+    /// What it holds, unless its manifest cannot be read.
+    pub contents: Option<BackupContents>,
+    /// Why its manifest cannot be read.
+    pub problem: Option<String>,
+}
+
+/// The table of `cairn backup list`.
+pub fn describe_generations(listed: &[GenerationRow]) -> String {
+    table_of(listed, "", ["GENERATION", "TAKEN", "LARGE OBJECTS", "MASTER KEYS", "PROBLEM"], |item| {
+        let number = item.generation.to_string();
+        let Some(contents) = &item.contents else { return row([&number, "", "", "", item.problem.as_deref().unwrap_or("")]) };
+        let lacks = match contents.lacking_objects {
+            0 => String::new(),
+            lacking => format!("lacks {}", count(lacking, "lost object", "lost objects")),
+        };
+        row([&number, &contents.taken, &bytes(contents.blob_bytes), &contents.master_keys.join(", "), &lacks])
+    })
 }
 
 /// Waits until this run has ended.
@@ -129,10 +276,8 @@ async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientRe
 }
 
 fn outcome_unknown(backup: &Backup, reason: &str) -> Failure {
-    let directory = cairn_config::command::quoted(&backup.directory);
-    let message = format!(
-        "The backup may be incomplete; `cairn backup verify {directory}` shows what the directory holds. Cause: {reason}"
-    );
+    let directory = &backup.directory;
+    let message = format!("The outcome of the backup to {directory} is unknown; see `cairn backup status`. Cause: {reason}");
     Failure::new(FailureCode::OutcomeUnknown, message)
 }
 
@@ -143,10 +288,11 @@ fn copied(backup: &Backup) -> String {
 /// Describes what a backup holds.
 pub fn describe(contents: &BackupContents) -> String {
     format!(
-        "Store:        {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup; a restore needs \
-         the file from `cairn admin master-key export FILE`)\nNot included: the gateway's configuration, and root-credentials \
-         and credentials/ in its data directory\n",
+        "Store:        {}\nGeneration:   {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup; a \
+         restore needs their file)\nNot included: the gateway's configuration, and root-credentials and credentials/ in its \
+         data directory\n",
         contents.store,
+        contents.generation,
         contents.taken,
         count(contents.rows, "catalog row", "catalog rows"),
         count(contents.blobs, "data file", "data files"),
@@ -162,7 +308,7 @@ pub fn describe_lacking(contents: &BackupContents, listed: &[BackupObject]) -> S
     }
     let rest = match contents.lacking_objects.saturating_sub(listed.len() as u64) {
         0 => String::new(),
-        rest => format!("`cairn backup verify DIR` also lists the other {rest}.\n"),
+        rest => format!("`cairn backup verify DESTINATION` also lists the other {rest}.\n"),
     };
     let lost = count(contents.lacking_objects, "object", "objects");
     format!("\nThe backup LACKS the data of {lost}:\n{}{rest}", objects(listed))
@@ -174,7 +320,7 @@ fn describe_preserved(listed: &[BackupObject]) -> String {
     }
     format!(
         "\nThe store has lost these objects (at most 100 are listed), and the backup keeps their data from an earlier run:\n\
-         {}Restore the backup to a scratch store to get them back. If you delete them first, the next backup drops them.\n",
+         {}Restore the backup to a scratch store to get them back. If you delete them, later generations lack them.\n",
         objects(listed)
     )
 }

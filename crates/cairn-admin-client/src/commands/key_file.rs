@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use cairn_admin_api::{Empty, ExportedMasterKeys, Failure, RewrapMasterKeys, Secret, endpoints};
+use cairn_admin_api::{Empty, ExportedMasterKeys, Failure, MasterKeyExport, RewrapMasterKeys, Secret, endpoints};
 use cairn_config::file::read_secret_line;
 use clap::Args;
 use zeroize::Zeroizing;
@@ -17,6 +17,7 @@ use crate::{Client, ClientResult};
 
 /// The file name for standard output. The container image has no other program that could copy a file out.
 const STANDARD_OUTPUT: &str = "-";
+const RECORD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The options of `cairn admin master-key rewrap`.
 #[derive(Debug, Clone, Args)]
@@ -46,6 +47,11 @@ pub struct RewrapOptions {
 pub async fn export(client: &Client, output: Output, file: &Path) -> ClientResult<()> {
     let exported = client.call(endpoints::ExportMasterKeys(Empty {})).await?;
     write(file, &exported)?;
+    if let (Some(current), None) = (exported.keys.first(), &exported.unverified) {
+        // The export must succeed while the catalog takes no writes. Backups then still ask for the key, which is safe.
+        let record = client.call(endpoints::RecordMasterKeyExport(MasterKeyExport { id: current.id.clone() }));
+        let _ = tokio::time::timeout(RECORD_TIMEOUT, record).await;
+    }
     let next = match &exported.unverified {
         Some(reason) => {
             &format!("WARNING: it is unknown whether Vault can unwrap them: {reason}. Export again when Vault is available.")

@@ -366,7 +366,7 @@ async fn show(client: &Client, output: Output, name: &str) -> ClientResult<()> {
     output.result(remote, || facts.text())
 }
 
-fn read_credentials(file: Option<&Path>) -> ClientResult<Credentials> {
+pub(super) fn read_credentials(file: Option<&Path>) -> ClientResult<Credentials> {
     let Some(file) = file else {
         let variables = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
         let pairs = variables.into_iter().filter_map(|name| Some((name.to_owned(), cairn_config::variable(name)?)));

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    DataState, Failure, FailureCode, Placement, PromotionGateState, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal,
-    TraceTotalKind, UpgradeStatus, Usage, UsageSummary, Zone, ZonePhase, describe_outage, endpoints,
+    Backup, BackupState, DataState, Failure, FailureCode, Placement, PromotionGateState, StoreStatus, TraceCounts, TracePage,
+    TraceQuery, TraceTotal, TraceTotalKind, UpgradeStatus, Usage, UsageSummary, Zone, ZonePhase, describe_outage, endpoints,
 };
 use serde::Serialize;
 use tokio::time::Instant;
@@ -39,6 +39,8 @@ struct StatusReport {
     usage: Option<Usage>,
     traffic: Option<Traffic>,
     upgrade: Option<UpgradeStatus>,
+    /// The running or most recent backup.
+    backup: Option<Backup>,
     attention: Vec<String>,
 }
 
@@ -78,10 +80,11 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
             in_time(client.call(endpoints::GetUpgrade())),
             Box::pin(attention::of_services(client)),
             in_time(client.call(endpoints::GetWarnings())),
+            in_time(latest_backup(client)),
         ))
     };
     let (status, checks) = tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks))?;
-    let (weak_points, usage, traffic, upgrade, of_services, warnings) = checks;
+    let (weak_points, usage, traffic, upgrade, of_services, warnings, backup) = checks;
     let reasons = status.weak_points(weak_points.as_ref().ok().map(|found| found.reasons.clone()));
     let has_weak_points = reasons.as_ref().map(|reasons| !reasons.is_empty());
     let placement = weak_points.as_ref().ok().and_then(|found| found.placement.clone());
@@ -91,6 +94,8 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     attention.extend(reasons.into_iter().flatten());
     attention.extend(attention::of("the disks and the standbys", weak_points, |_| None));
     attention.extend(of_services);
+    let backup_warning = |latest: &Option<Backup>| super::backup::warning(latest.as_ref()?);
+    attention.extend(attention::of("the backup", backup.as_ref().map_err(Clone::clone), backup_warning));
     let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
     attention.extend(attention::of("the load", traffic.as_ref().map_err(Clone::clone), of_overload));
     // A pending upgrade has its own line in the report. Only a failure to read its state is a finding.
@@ -113,19 +118,31 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         usage: facts.fetched("Stored", usage, stored).map(|found| found.usage),
         traffic: facts.fetched("Traffic", traffic, Traffic::text),
         upgrade: facts.fetched("Upgrade", upgrade, pending_upgrade),
+        backup: facts.fetched("Backup", backup, |latest| super::backup::summary(latest.as_ref())).flatten(),
         status,
         placement,
         attention: attention.iter().map(|finding| cairn_config::command::complete(finding)).collect(),
     };
     output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
-    Ok(exit_status(&report.status))
+    Ok(exit_status(&report.status, report.backup.as_ref()))
 }
 
-fn exit_status(status: &StoreStatus) -> ExitCode {
+async fn latest_backup(client: &Client) -> ClientResult<Option<Backup>> {
+    match client.call(endpoints::GetBackup()).await {
+        Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
+        response => response.map(Some),
+    }
+}
+
+fn exit_status(status: &StoreStatus, backup: Option<&Backup>) -> ExitCode {
+    // Without a schedule, the last backup may be meant to be the only one.
+    let has_failed_backup = backup.is_some_and(|backup| {
+        matches!(backup.state, BackupState::Failed | BackupState::NeedsKey) || (backup.old && backup.schedule.is_some())
+    });
     let has_damaged_data = status.data_state() == DataState::Unreadable || status.repair.wrong_versions > 0;
     if !status.ready || has_damaged_data {
         ExitCode::FAILURE
-    } else if status.is_healthy() {
+    } else if status.is_healthy() && !has_failed_backup {
         ExitCode::SUCCESS
     } else {
         ExitCode::from(3)

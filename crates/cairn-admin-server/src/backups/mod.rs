@@ -1,90 +1,329 @@
-//! The state of the gateway's most recent backup.
+//! The runs of a store's backup. One gateway performs each, and reports to the others in a note, which outlasts a restart.
+
+mod plan;
+pub(crate) mod schedule;
+mod views;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_admin_api::{self as api, BackupState};
+use cairn_admin_api::{self as api, BackupState, FailureCode};
+use cairn_catalog::notes::{LAST_BACKUP, LATEST_BACKUP_RUN, Note, NoteAccess};
+use cairn_catalog::{CatalogError, with_timeout};
+use cairn_disk::{Clock as _, Environment, SystemClock};
 use cairn_jobs::RunEnd;
-use cairn_maintenance::backup::{BackupRun, Manifest, NamedObject};
+use cairn_maintenance::backup::{BackupRun, Source, SourceCatalog, has_saved_keys, record_completion};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use self::plan::{Plan, Prepared};
+pub use self::views::{backup_contents, backup_objects};
 use crate::views::iso8601;
+use crate::{Admin, ApiError, ApiResult, Mode, Services};
 
+const NOTE: Note<Latest> = LATEST_BACKUP_RUN.json();
+const NOTE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a run reports, and learns whether it should stop.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A run without a report for this long has lost its gateway. That outlasts a failover.
+const SILENCE_MAX: Duration = Duration::from_secs(90);
 /// How long a request or a shutdown waits for a run to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The age at which the last complete backup is old. The alert `CairnBackupFailing` has the same.
+const AGE_MAX_MS: u64 = 2 * 24 * 3_600_000;
 
-/// The backups of a gateway.
+/// The running or most recent run of any gateway.
+#[derive(Clone, Serialize, Deserialize)]
+struct Latest {
+    backup: api::Backup,
+    plan: Plan,
+    /// The wall time of its snapshot.
+    taken_ms: Option<u64>,
+    /// The catalog time of its last report.
+    reported_ms: u64,
+    /// Counts the runs that repeat the same request, from 1.
+    attempt: u32,
+    is_scheduled: bool,
+    /// Whether an administrator has asked it to stop.
+    is_stopped: bool,
+}
+
+/// Why a run starts.
+enum Trigger {
+    Administrator,
+    /// It starts only if the latest run is still the one with the ID `replaces`, so that one gateway wins.
+    Automatic {
+        replaces: String,
+        attempt: u32,
+        is_scheduled: bool,
+    },
+}
+
+fn notes(services: &Services) -> NoteAccess<'_> {
+    services.first.catalog.notes().with_deadline(NOTE_TIMEOUT)
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn unavailable(error: CatalogError) -> ApiError {
+    ApiError::unavailable(format!("cannot reach the state of the backup in the catalog: {error}"))
+}
+
+async fn catalog_time_ms(services: &Services) -> ApiResult<u64> {
+    Ok(with_timeout(NOTE_TIMEOUT, services.first.catalog.time()).await.map_err(unavailable)?.0)
+}
+
+impl Latest {
+    /// Also returns the age of its last report.
+    async fn load(services: &Services) -> ApiResult<Option<(Self, Duration)>> {
+        let Some(latest) = NOTE.load(notes(services)).await.map_err(unavailable)?.1 else { return Ok(None) };
+        let age = latest.age(catalog_time_ms(services).await?);
+        Ok(Some((latest, age)))
+    }
+
+    fn age(&self, now_ms: u64) -> Duration {
+        Duration::from_millis(now_ms.saturating_sub(self.reported_ms))
+    }
+
+    /// Whether another gateway performs it. An embedded store has no other (L10).
+    fn runs_elsewhere(&self, services: &Services, age: Duration) -> bool {
+        self.backup.state == BackupState::Running && services.first.catalog.is_shared() && age < SILENCE_MAX
+    }
+}
+
+/// This gateway's part in backups.
 #[derive(Default)]
-pub struct Backups {
-    /// The running or most recent backup, and its directory.
-    latest: Mutex<Option<(Arc<BackupRun>, String)>>,
+pub(crate) struct Backups {
+    /// Its running or most recent run, and the destination.
+    own: Mutex<Option<(Arc<BackupRun>, String)>>,
+    /// Held while a run starts.
+    starting: tokio::sync::Mutex<()>,
+    is_shut_down: AtomicBool,
 }
 
 impl Backups {
-    /// Records a backup that is starting.
-    pub(crate) fn set_latest(&self, run: Arc<BackupRun>, directory: String) {
-        *self.latest.lock() = Some((run, directory));
+    fn own(&self) -> Option<api::Backup> {
+        let (run, directory) = self.own.lock().clone()?;
+        Some(views::of_run(&run, &directory, run.control.end()))
     }
 
-    /// The running or most recent backup since the gateway started.
-    pub fn latest(&self) -> Option<api::Backup> {
-        let (run, directory) = self.latest.lock().clone()?;
-        let end = run.control.end();
-        let progress = run.progress();
-        let (state, problem) = match end {
-            None => (BackupState::Running, None),
-            Some(RunEnd::Done) if progress.lacking.is_empty() => (BackupState::Done, None),
-            Some(RunEnd::Done) => (BackupState::Partial, None),
-            Some(RunEnd::Stopped) => (BackupState::Failed, Some("it was stopped".to_owned())),
-            Some(RunEnd::Failed(problem)) => (BackupState::Failed, Some(problem)),
-        };
-        Some(api::Backup {
-            id: format!("{:016x}", run.id()),
-            state,
-            directory,
-            contents: progress.manifest.as_ref().map(backup_contents),
-            blobs_copied: progress.blobs_copied,
-            bytes_copied: progress.bytes_copied,
-            bytes_reused: progress.bytes_reused,
-            lacking: backup_objects(progress.lacking),
-            preserved: backup_objects(progress.preserved),
-            problem,
-        })
-    }
-
-    /// Stops the running backup, and waits a limited time for it. Returns `None` if none is running.
-    pub(crate) async fn stop(&self) -> Option<api::Backup> {
-        let (run, _) = self.latest.lock().clone()?;
-        if run.control.end().is_some() {
-            return None;
-        }
+    /// Stops this gateway's run, and waits a limited time for it.
+    async fn stop_own(&self) {
+        let Some((run, _)) = self.own.lock().clone() else { return };
         run.control.stop();
         run.control.wait(STOP_TIMEOUT).await;
-        self.latest()
+    }
+
+    /// Interrupts this gateway's run. The next gateway resumes it.
+    pub async fn shut_down(&self) {
+        self.is_shut_down.store(true, Ordering::Relaxed);
+        self.stop_own().await;
     }
 }
 
-/// Describes a backup.
-pub fn backup_contents(manifest: &Manifest) -> api::BackupContents {
-    api::BackupContents {
-        store: manifest.store.to_string(),
-        taken: iso8601(manifest.taken_ms),
-        rows: manifest.rows,
-        blobs: manifest.blobs,
-        blob_bytes: manifest.blob_bytes,
-        master_keys: manifest.master_keys.clone(),
-        lacking_objects: manifest.lacking_objects,
-    }
-}
-
-/// The API's form of a backup's objects.
-pub fn backup_objects(objects: Vec<NamedObject>) -> Vec<api::BackupObject> {
-    let object = |NamedObject { tenant, bucket, key, version_id, upload_id }| api::BackupObject {
-        tenant,
-        bucket,
-        key,
-        version_id,
-        upload_id,
+/// The running or most recent run of any gateway, and the time of the last complete backup in milliseconds.
+pub async fn backup_status(admin: &Admin) -> ApiResult<(Option<api::Backup>, Option<u64>)> {
+    let services = admin.services()?;
+    // This is read first, because a run reports its end before it ends.
+    let own = admin.backups.own();
+    let complete = async { Ok(LAST_BACKUP.load(notes(services)).await.map_err(unavailable)?.1) };
+    let (latest, complete_ms, schedule) = match tokio::try_join!(Latest::load(services), complete, schedule::shown(services)) {
+        Ok(stored) => stored,
+        // A command can follow its run through a failover.
+        Err(_) if own.as_ref().is_some_and(|own| own.state == BackupState::Running) => return Ok((own, None)),
+        Err(error) => return Err(error),
     };
-    objects.into_iter().map(object).collect()
+    let Some((latest, age)) = latest else { return Ok((own, complete_ms)) };
+    let backup = match own.filter(|own| own.id == latest.backup.id) {
+        Some(own) if own.state == BackupState::Running || latest.backup.state == BackupState::Running => own,
+        None if latest.backup.state == BackupState::Running && !latest.runs_elsewhere(services, age) => {
+            let problem = if latest.is_stopped { views::STOPPED } else { "its gateway stopped before the end" };
+            api::Backup { state: BackupState::Failed, problem: Some(problem.to_owned()), ..latest.backup }
+        }
+        _ => latest.backup,
+    };
+    let old = complete_ms.is_some_and(|taken_ms| SystemClock::new().wall_time().0 > taken_ms + AGE_MAX_MS);
+    Ok((Some(api::Backup { last_complete: complete_ms.map(iso8601), old, schedule, ..backup }), complete_ms))
+}
+
+/// Starts the run that an administrator has asked for.
+pub(crate) async fn create(admin: &Arc<Admin>, request: api::NewBackup) -> ApiResult<api::Backup> {
+    Box::pin(start(admin, Plan::seal(request, admin.services()?).await?, Trigger::Administrator)).await
+}
+
+async fn start(admin: &Arc<Admin>, plan: Plan, trigger: Trigger) -> ApiResult<api::Backup> {
+    let services = admin.services()?;
+    let environment = Environment::real();
+    let prepared = plan.prepare(services, &environment, matches!(trigger, Trigger::Automatic { .. })).await?;
+    let run = BackupRun::new(environment.clone(), services.first.backend.store(), Arc::clone(&prepared.medium), prepared.options);
+    let exists = |directory: &str| {
+        ApiError::new(FailureCode::Exists, format!("a backup to {directory} is already running; see `cairn backup status`"))
+    };
+    let _starting = admin.backups.starting.lock().await;
+    let own = admin.backups.own();
+    if let Some(own) = own.as_ref().filter(|own| own.state == BackupState::Running) {
+        return Err(exists(&own.directory));
+    }
+    if admin.backups.is_shut_down.load(Ordering::Relaxed) {
+        return Err(ApiError::unavailable("the gateway is stopping"));
+    }
+
+    let reported_ms = catalog_time_ms(services).await?;
+    let (replaces, attempt, is_scheduled) = match trigger {
+        Trigger::Administrator => (None, 1, false),
+        Trigger::Automatic { replaces, attempt, is_scheduled } => (Some(replaces), attempt, is_scheduled),
+    };
+    let backup = views::of_run(&run, &plan.0.directory, None);
+    let new = Latest { backup: backup.clone(), plan, taken_ms: None, reported_ms, attempt, is_scheduled, is_stopped: false };
+    let mut obstacle = String::new();
+    let claim = |found: Option<Latest>| {
+        let Some(found) = found else { return Some(new.clone()) };
+        let is_own = own.as_ref().is_some_and(|own| own.id == found.backup.id);
+        let is_running = !is_own && found.runs_elsewhere(services, found.age(reported_ms));
+        obstacle = found.backup.directory;
+        (!is_running && replaces.as_ref().is_none_or(|id| *id == found.backup.id)).then(|| new.clone())
+    };
+    if !NOTE.update(notes(services), claim).await.map_err(unavailable)? {
+        return Err(exists(&obstacle));
+    }
+    let run = Arc::new(run);
+    *admin.backups.own.lock() = Some((Arc::clone(&run), backup.directory.clone()));
+    let supervisor = Supervisor { admin: Arc::clone(admin), run: Arc::clone(&run), started: new };
+    cairn_jobs::spawn_bounded(run.control.task(supervisor.perform(prepared, environment)));
+    Ok(backup)
+}
+
+/// Performs one run, and reports for it. The run has its own thread, because its disk may hang.
+struct Supervisor {
+    admin: Arc<Admin>,
+    run: Arc<BackupRun>,
+    started: Latest,
+}
+
+fn sources(services: &Services) -> Vec<Source> {
+    let source = |database: &crate::Database| Source {
+        store: Arc::clone(&database.store),
+        catalog: match &database.backend.form {
+            Mode::Directories(log) => SourceCatalog::Embedded(Arc::clone(log)),
+            Mode::Clusters { catalog, .. } => SourceCatalog::Postgres(catalog.clone()),
+        },
+    };
+    services.databases().map(source).collect()
+}
+
+impl Supervisor {
+    async fn perform(self, prepared: Prepared, environment: Environment) -> Result<RunEnd, String> {
+        let services = self.admin.services().map_err(|error| error.message)?;
+        let (admin, run) = (Arc::clone(&self.admin), Arc::clone(&self.run));
+        let work = cairn_jobs::catch_panic(async move {
+            let services = admin.services().map_err(|error| error.message)?;
+            prepared.check_outside(&admin, services).await?;
+            run.run(&sources(services), Some(&services.history)).await.map_err(|error| error.to_string())
+        });
+        let (sender, outcome) = oneshot::channel();
+        environment.executor.spawn_worker("backup", Box::pin(async move { drop(sender.send(work.await.flatten())) }));
+        let mut outcome = tokio::select! {
+            outcome = outcome => outcome.unwrap_or_else(|_| Err("its thread could not start".to_owned())),
+            () = self.report_until_stopped(services) => Err(views::STOPPED.to_owned()),
+        };
+        if outcome.is_err() && self.admin.backups.is_shut_down.load(Ordering::Relaxed) {
+            // The note still says that the run is in progress, so it is resumed.
+            return Ok(RunEnd::Stopped);
+        }
+        if outcome.is_ok() {
+            let adopted = self.retry(|| schedule::adopt(services, &self.started.plan)).await;
+            outcome = adopted.map_err(|error| format!("it is written, but its schedule is not saved: {}", error.message));
+        }
+        if self.started.is_scheduled {
+            // Deletion waits during a run, so it needs some time before the next one.
+            let _ = schedule::postpone(services, self.run.control.duration() / 10).await;
+        }
+        let end = outcome.map_or_else(RunEnd::Failed, |()| RunEnd::Done);
+        if let Err(error) = self.retry(|| self.report(services, Some(end.clone()))).await {
+            tracing::warn!(error = error.message, "cannot record the outcome of the backup");
+        }
+        Ok(end)
+    }
+
+    /// Repeats a change of a note through a failover.
+    async fn retry<F: Future<Output = ApiResult<()>>>(&self, change: impl Fn() -> F) -> ApiResult<()> {
+        let deadline = Instant::now() + SILENCE_MAX / 2;
+        loop {
+            match change().await {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(Duration::from_secs(1)).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Returns some seconds after a stop, so that a destination that hangs does not block other backups. A report or a renewal
+    /// that fails is repeated in the next round.
+    async fn report_until_stopped(&self, services: &Services) {
+        let sources = sources(services);
+        loop {
+            let is_stopped = *self.run.control.stop_signal().borrow();
+            tokio::time::sleep(REPORT_INTERVAL).await;
+            if is_stopped {
+                return;
+            }
+            let _ = tokio::join!(self.report(services, None), tokio::time::timeout(NOTE_TIMEOUT, self.run.renew_hold(&sources)));
+        }
+    }
+
+    /// Saves the run's state. It stops the run if an administrator has asked for that, or if another run has replaced it.
+    async fn report(&self, services: &Services, end: Option<RunEnd>) -> ApiResult<()> {
+        let reported_ms = catalog_time_ms(services).await?;
+        let backup = views::of_run(&self.run, &self.started.backup.directory, end);
+        let taken_ms = self.run.progress().manifest.map(|manifest| manifest.taken_ms);
+        let change = |found: Option<Latest>| {
+            let own = found.filter(|found| found.backup.id == backup.id);
+            if own.as_ref().is_none_or(|own| own.is_stopped) {
+                self.run.control.stop();
+            }
+            Some(Latest { backup: backup.clone(), taken_ms, reported_ms, ..own? })
+        };
+        NOTE.update(notes(services), change).await.map(drop).map_err(unavailable)
+    }
+}
+
+/// Stops the run of any gateway, and waits a limited time for it. An interrupted run is then not resumed.
+pub(crate) async fn stop(admin: &Admin) -> ApiResult<api::Backup> {
+    let services = admin.services()?;
+    let none = || ApiError::not_found("no backup is running");
+    let change = |found: Option<Latest>| {
+        Some(Latest { is_stopped: true, ..found.filter(|found| found.backup.state == BackupState::Running)? })
+    };
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    let marked = NOTE.update(notes(services), change).await;
+    admin.backups.stop_own().await;
+    if !marked.map_err(unavailable)? {
+        return Err(none());
+    }
+    loop {
+        let backup = backup_status(admin).await?.0.ok_or_else(none)?;
+        if backup.state != BackupState::Running || Instant::now() >= deadline {
+            return Ok(backup);
+        }
+        tokio::time::sleep(STOP_TIMEOUT / 50).await;
+    }
+}
+
+/// Completes the latest generation if it has waited for the master key, and that key is now saved (S6).
+pub(crate) async fn complete_with_key(services: &Services) -> ApiResult<()> {
+    let Some((latest, _)) = Latest::load(services).await? else { return Ok(()) };
+    let store = &services.first.store;
+    let Some(taken_ms) = latest.taken_ms.filter(|_| latest.backup.state == BackupState::NeedsKey) else { return Ok(()) };
+    let needed = latest.backup.contents.as_ref().map_or(&[][..], |contents| &contents.master_keys);
+    if !has_saved_keys(store, needed).await? {
+        return Ok(());
+    }
+    record_completion(store, taken_ms).await?;
+    let change = |found: Option<Latest>| {
+        let mut found = found.filter(|found| found.backup.id == latest.backup.id)?;
+        found.backup.state = views::with_key(found.backup.lacking.is_empty());
+        Some(found)
+    };
+    NOTE.update(notes(services), change).await.map(drop).map_err(unavailable)
 }

@@ -29,6 +29,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::ConfirmMasterKeyBackup(_)| {
             vault::verify(&context.admin).await?;
             context.services()?.first.store.confirm_master_key_backup(&context.author).await?;
+            crate::backups::complete_with_key(context.services()?).await?;
             status(&context.admin).await
         })
         .on(async |context, endpoints::DestroyMasterKey(id)| destroy(&context.admin, &id).await)

@@ -140,6 +140,7 @@ async fn neither_a_backup_nor_the_master_keys_can_be_requested_over_the_network(
         ("/v1/backup", r#"{"directory":"/backup"}"#),
         ("/v1/encryption/rewrap-master-keys", "{}"),
         ("/v1/encryption/export-master-keys", "{}"),
+        ("/v1/encryption/record-export", r#"{"id":"0"}"#),
     ] {
         for (caller, code) in [(remote.clone(), FailureCode::Forbidden), (LOCAL, ACCEPTED)] {
             assert_eq!(failure_of(respond(&Admin::unopened(), caller, request("POST", path, body)).await).await.code, code);

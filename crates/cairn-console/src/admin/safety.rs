@@ -40,8 +40,9 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let weak_points = if_in_time(Box::pin(administrator.call(endpoints::GetWeakPoints())));
     let upgrade = if_in_time(Box::pin(administrator.call(endpoints::GetUpgrade())));
     let root_keys = if_in_time(Box::pin(administrator.call(endpoints::GetRootKeys())));
-    let (status, catalog, weak_points, upgrade, root_keys) =
-        tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
+    let backup = if_in_time(Box::pin(administrator.call(endpoints::GetBackup())));
+    let (status, catalog, weak_points, upgrade, root_keys, backup) =
+        tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys, backup);
     let status = status?;
     let (weak_points, placement) = weak_points.map(|found| (found.reasons, found.placement)).unzip();
     let weak_points = status.weak_points(weak_points);
@@ -62,6 +63,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         shared_notices, clustered: administrator.visit.services()?.first.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         root_keys: root_keys.as_ref().map(cairn_admin_client::root_key_warnings),
+        backup_warning: backup.as_ref().and_then(cairn_admin_client::backup_warning),
         gate_findings: status.gate_findings(),
         name_findings: catalog.as_ref().map_or_default(CatalogStatus::name_findings),
         outage: cairn_admin_api::describe_outage(&status.unavailable_databases),

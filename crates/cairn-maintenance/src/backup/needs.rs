@@ -15,7 +15,9 @@ use cairn_types::{BlobId, BucketId, ChunkId};
 use md5::{Digest as _, Md5};
 
 use super::BackupResult;
-use super::files::{Directory, Manifest, Page, catalog_name};
+use super::catalog::CatalogReader;
+use super::destination::Destination;
+use super::files::{Manifest, Page};
 
 /// What a backup can lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,17 +119,26 @@ pub(super) struct Need {
     pub data: BTreeSet<Data>,
 }
 
-/// The objects that need any of this data. Parts that wait to be released belong to no object.
-pub(super) async fn objects_needing(directory: &Directory, manifest: &Manifest, data: BTreeSet<Data>) -> BackupResult<Vec<Need>> {
-    if data.is_empty() {
-        return Ok(Vec::new());
-    }
+/// The objects of one catalog database that need any of this data. Parts that wait to be released belong to no object.
+pub(super) async fn objects_needing(
+    destination: &Destination,
+    manifest: &Manifest,
+    database: usize,
+    data: BTreeSet<Data>,
+) -> BackupResult<Vec<Need>> {
+    let Some(own) = manifest.databases().nth(database).filter(|_| !data.is_empty()) else { return Ok(Vec::new()) };
     let mut search = Search { data, ..Search::default() };
-    let mut catalog = directory.reader(manifest.store, &catalog_name(manifest.run)).await?;
-    while let Some(page) = catalog.next_usable_page().await? {
-        for (key, value) in &page.rows {
-            search.add(page.table, key, value)?;
+    if database > 0 {
+        let mut first = CatalogReader::open(destination, manifest, true).await?;
+        while let Some(page) = first.next_page_of(tables::TENANTS).await? {
+            search.add_page(&page)?;
         }
+    }
+    let files = destination.database(database);
+    let mut catalog = CatalogReader::open(&files, own, true).await?;
+    catalog.pieces.retain(|piece| piece.table != tables::INLINE);
+    while let Some(page) = catalog.next_page().await? {
+        search.add_page(&page)?;
     }
     Ok(search.found)
 }
@@ -147,6 +158,10 @@ struct Search {
 }
 
 impl Search {
+    fn add_page(&mut self, page: &Page) -> BackupResult<()> {
+        page.rows.iter().try_for_each(|(key, value)| self.add(page.table, key, value))
+    }
+
     fn add(&mut self, table: Table, key: &[u8], value: &Bytes) -> BackupResult<()> {
         match table {
             tables::TENANTS => {

@@ -1,29 +1,32 @@
 //! Reads a backup, to verify it or to fill a new store. Nothing here writes to the backup.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{MIGRATION, MigrationMark};
 use cairn_catalog::state::{Table, tables};
-use cairn_catalog::{AssignedNumbers, Catalog, ImportRows, ImportedRow};
-use cairn_disk::Disk;
+use cairn_catalog::{AssignedNumbers, Catalog, ImportRows, ImportedRow, ListRows};
 use cairn_replica::WriterSession;
 use cairn_replica::catalog_port::Blob;
 use cairn_replica::redundancy::KnownLoss;
 use cairn_replica::transfer::write_chunk;
 use cairn_store::Store;
 use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _};
+use cairn_store::history::forget_running_gateways;
 use cairn_store::losses::{Condition, LostBody};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_types::codec::Record;
-use cairn_types::records::{BlobRecord, Layout, QueueRecord, StorageClassRecord};
-use cairn_types::{ChunkId, StoreFormat, ZoneIndex};
+use cairn_types::records::{BlobRecord, Layout, QueueRecord, StorageClassRecord, UsageRecord};
+use cairn_types::{BucketId, CatalogTime, ChunkId, StoreFormat, ZoneIndex};
 use futures::StreamExt;
 
-use super::files::{Directory, MANIFEST, Manifest, Page, blob_name, catalog_name};
+use super::catalog::CatalogReader;
+use super::destination::Destination;
+use super::files::{Manifest, Page, blob_name};
+use super::medium::Medium;
 use super::needs::{Bodies, Data, NamedObject, Need, objects_needing};
+use super::records::Records;
 use super::{BackupError, BackupResult};
 use crate::migration::PendingRows;
 
@@ -49,9 +52,9 @@ struct ReadRow {
     gaps: Vec<ChunkId>,
 }
 
-/// A complete backup.
+/// One generation of a backup.
 pub struct Backup {
-    directory: Directory,
+    destination: Destination,
     /// What it holds.
     pub manifest: Manifest,
 }
@@ -64,18 +67,32 @@ struct Target<'a> {
 }
 
 impl Backup {
-    /// Reads the manifest.
-    pub async fn open(disk: Arc<dyn Disk>, path: &Path) -> BackupResult<Self> {
-        let directory = Directory { disk, path: path.to_owned() };
-        let none = || format!("{} has no complete backup. Check the path, or run `cairn backup create DIR`", path.display());
-        let manifest: Manifest = directory.read_document(MANIFEST).await?.ok_or_else(|| BackupError::Refused(none()))?;
+    /// The number of each generation, oldest first, with its manifest or the damage to it. `keys` open an encrypted backup.
+    pub async fn list(medium: Arc<dyn Medium>, keys: Option<&KeyRing>) -> BackupResult<Vec<(u64, BackupResult<Manifest>)>> {
+        let destination = Destination::open(medium, keys).await?;
+        let mut listed = Vec::new();
+        for generation in destination.generations().await? {
+            listed.push((generation, destination.manifest(generation).await));
+        }
+        if listed.is_empty() { Err(destination.without_backup()) } else { Ok(listed) }
+    }
+
+    /// Reads the manifest of a generation, by default that of the newest.
+    pub async fn open(medium: Arc<dyn Medium>, keys: Option<&KeyRing>, generation: Option<u64>) -> BackupResult<Self> {
+        let destination = Destination::open(medium, keys).await?;
+        let generations = destination.generations().await?;
+        let generation = generation.or(generations.last().copied()).ok_or_else(|| destination.without_backup())?;
+        if !generations.contains(&generation) {
+            return Err(destination.refused(&format!("has no generation {generation}; see `cairn backup list DESTINATION`")));
+        }
+        let manifest = destination.manifest(generation).await?;
         if StoreFormat(manifest.store_format) > StoreFormat::CURRENT {
             let format = manifest.store_format;
             return Err(BackupError::Refused(format!(
                 "the backup has store format {format}, which needs a newer version of Cairn"
             )));
         }
-        Ok(Self { directory, manifest })
+        Ok(Self { destination, manifest })
     }
 
     /// Selects the master keys that the backup needs, and fails if one is missing.
@@ -84,7 +101,7 @@ impl Backup {
             keys.keys().find(|key| key.id().to_string() == *id).cloned().ok_or_else(|| {
                 BackupError::Refused(format!(
                     "the backup needs master key {id}, which is not in the master key file. Use a file that `cairn admin \
-                     master-key export FILE` wrote for this store while it had that key"
+                     master-key export FILE` wrote for this store while it had that key, or select an earlier --generation"
                 ))
             })
         };
@@ -93,40 +110,70 @@ impl Backup {
 
     /// Reads every file and verifies its checksums. `progress` gets the bytes of the blobs that are done.
     pub async fn verify(&self, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
-        let mut findings = self.read(None, true, &mut progress).await?;
+        let mut findings = self.read(&[], true, &mut progress).await?;
         // A restore does not need the owner file, but the next backup does.
-        let owner = self.directory.owner().await.and_then(|owner| owner.ok_or_else(|| self.directory.lost_owner()));
-        findings.damage.extend(owner.err());
+        findings.damage.extend(self.destination.owner().await.err());
         Ok(findings)
     }
 
-    /// Marks a new catalog, so that no gateway serves it until [`Backup::restore`] has finished (S6).
-    pub async fn begin_restore(catalog: &Catalog) -> BackupResult<()> {
-        Ok(MIGRATION.update(catalog, |_| Some(MigrationMark::Restoring)).await.map(drop)?)
+    /// Marks an empty catalog, so that no gateway serves it until [`Backup::restore`] has finished (S6). Returns `false`, and
+    /// changes nothing, if the catalog holds a store or is being filled.
+    pub async fn begin_restore(catalog: &Catalog) -> BackupResult<bool> {
+        let (revision, mark) = MIGRATION.load(catalog).await?;
+        if mark.is_some()
+            || !Self::is_empty(catalog).await?
+            || !MIGRATION.save(catalog, revision, &MigrationMark::Restoring).await?
+        {
+            return Ok(false);
+        }
+        // A gateway creates its tenant and then reads the mark, so at least one of the two notices the other.
+        let is_empty = Self::is_empty(catalog).await?;
+        if !is_empty {
+            MIGRATION.save(catalog, revision + 1, &MigrationMark::Clear).await?;
+        }
+        Ok(is_empty)
     }
 
-    /// Fills a new store that runs no background jobs. With `skips_damage`, a damaged blob is restored without its unreadable
-    /// chunks, so that an audit can name its objects. What the backup lacks is an accepted loss of the new store.
-    pub async fn restore(&self, store: &Store, skips_damage: bool, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
-        let storage = store.storage();
-        let Manifest { store_format, sequence, session, .. } = &self.manifest;
-        let mut retries = storage.retry_budget();
-        while ZoneIndex::ALL.into_iter().any(|zone| storage.replicator().zones().incarnation(zone).is_none()) {
-            if !retries.pause().await {
-                return Err(BackupError::Refused("a restore needs all three zones, and one cannot be opened".to_owned()));
+    /// Whether no gateway has served this catalog database, or has put a bucket into it.
+    pub async fn is_empty(catalog: &Catalog) -> BackupResult<bool> {
+        for table in [tables::TENANTS, tables::BUCKETS, tables::BLOBS] {
+            if !catalog.rows(ListRows { table, after: None, limit: 1 }).await?.rows.is_empty() {
+                return Ok(false);
             }
         }
-        // An old format rises when the store is next opened (U1). That records the time, and a restore's clock is the backup's.
-        store.raise_format(StoreFormat(*store_format)).await?;
-        let numbers = AssignedNumbers { sequence: sequence + MARGINS.sequence, session: session + MARGINS.session };
-        let session = storage.session().await?;
-        import(Target { store, session: &session }, vec![ImportedRow::Numbers(numbers)]).await?;
-        let findings = self.read(Some(store), skips_damage, &mut progress).await?;
-        self.restore_classes(store).await?;
-        // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
-        storage.change(|catalog| catalog.note_restored()).await?;
-        storage.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
+        Ok(true)
+    }
+
+    /// Fills a new store, which has one of `stores` for each of the backup's catalog databases. They run no background jobs. With
+    /// `skips_damage`, a damaged blob is restored without its unreadable chunks, so that an audit can name its objects. What the
+    /// backup lacks is an accepted loss of the new store.
+    pub async fn restore(&self, stores: &[&Store], skips_damage: bool, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
+        self.check_databases(stores.len())?;
+        for (store, manifest) in stores.iter().zip(self.manifest.databases()) {
+            prepare(store, manifest).await?;
+        }
+        let findings = self.read(stores, skips_damage, &mut progress).await?;
+        let first = stores[0];
+        self.restore_classes(first).await?;
+        forget_running_gateways(first.storage().catalog().into(), self.manifest.taken_ms).await?;
+        for store in stores {
+            // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
+            store.storage().change(|catalog| catalog.note_restored()).await?;
+        }
+        first.storage().change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
         Ok(findings)
+    }
+
+    /// Fails unless the backup fits a store with this many catalog databases. The ID of a bucket names its database.
+    pub fn check_databases(&self, count: usize) -> BackupResult<()> {
+        let needed = self.manifest.databases().count();
+        if count == needed {
+            return Ok(());
+        }
+        Err(BackupError::Refused(format!(
+            "the number of catalog databases is {needed} in the backup, and {count} in the new store. Restore it with \
+             a configuration that has the same number"
+        )))
     }
 
     /// Saves the storage classes that the original gateway's options made erasure-coded as store settings. Otherwise a gateway
@@ -143,76 +190,129 @@ impl Backup {
         Ok(())
     }
 
-    async fn read(&self, store: Option<&Store>, skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Findings> {
-        let result = self.read_pages(store, skips_damage, progress).await;
-        // Readers take no lock, because the backup may be read-only. A newer backup may therefore have completed meanwhile, and
-        // removed files that this one needs.
-        let is_intact = result.as_ref().is_ok_and(|findings| findings.damage.is_empty());
-        if !is_intact
-            && let Ok(Some(latest)) = self.directory.read_document::<Manifest>(MANIFEST).await
-            && latest != self.manifest
-        {
-            return Err(BackupError::Refused("a newer backup replaced this one while it was read. Try again".to_owned()));
-        }
-        result
-    }
-
-    /// Reads and verifies the catalog file and each blob's file. If `store` is given, also imports them into that store.
-    async fn read_pages(
-        &self,
-        store: Option<&Store>,
-        skips_damage: bool,
-        progress: &mut impl FnMut(u64),
-    ) -> BackupResult<Findings> {
-        let mut catalog = self.directory.reader(self.manifest.store, &catalog_name(self.manifest.run)).await?;
-        let mut damage = Vec::new();
+    /// Reads and verifies the rows and the blobs of each database. It also imports them, unless `stores` is empty.
+    async fn read(&self, stores: &[&Store], skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Findings> {
+        let mut findings = Findings::default();
         let mut bytes = 0;
+        let mut add_bytes = |added| {
+            bytes += added;
+            progress(bytes);
+        };
+        let mut result = Ok(());
+        for (number, manifest) in self.manifest.databases().enumerate() {
+            let files = self.destination.database(number);
+            let database = Database { backup: self, number, manifest, files, store: stores.get(number).copied(), skips_damage };
+            result = Box::pin(database.read(&mut findings, &mut add_bytes)).await;
+            if result.is_err() {
+                break;
+            }
+        }
+        // Readers take no lock, because the backup may be read-only. A run may therefore have pruned this generation meanwhile.
+        if (result.is_err() || !findings.damage.is_empty())
+            && self.destination.generations().await.is_ok_and(|left| !left.contains(&self.manifest.generation))
+        {
+            return Err(BackupError::Refused("this generation expired while it was read. Try a newer one".to_owned()));
+        }
+        result.map(|()| findings)
+    }
+}
+
+/// Gives an empty catalog database the format and the counters of the backup.
+async fn prepare(store: &Store, manifest: &Manifest) -> BackupResult<()> {
+    let storage = store.storage();
+    let mut retries = storage.retry_budget();
+    while ZoneIndex::ALL.into_iter().any(|zone| storage.replicator().zones().incarnation(zone).is_none()) {
+        if !retries.pause().await {
+            return Err(BackupError::Refused("a restore needs all three zones, and one cannot be opened".to_owned()));
+        }
+    }
+    if storage.catalog().is_shared() {
+        // Catalog time must not go back (T1). An embedded store starts with a clock that resumes at the backup's.
+        storage.change(|catalog| catalog.advance_time(CatalogTime(manifest.catalog_time_ms))).await?;
+    }
+    // An old format rises when the store is next opened (U1). That records the time, and a restore's clock is the backup's.
+    store.raise_format(StoreFormat(manifest.store_format)).await?;
+    let numbers = AssignedNumbers { sequence: manifest.sequence + MARGINS.sequence, session: manifest.session + MARGINS.session };
+    let session = storage.session().await?;
+    import(Target { store, session: &session }, vec![ImportedRow::Numbers(numbers)]).await
+}
+
+/// One catalog database of a backup, and the store that it fills, if any.
+struct Database<'a> {
+    backup: &'a Backup,
+    number: usize,
+    manifest: &'a Manifest,
+    files: Destination,
+    store: Option<&'a Store>,
+    skips_damage: bool,
+}
+
+impl Database<'_> {
+    /// `progress` gets the length of each blob that is done.
+    async fn read(&self, findings: &mut Findings, progress: &mut impl FnMut(u64)) -> BackupResult<()> {
+        let store = self.store;
+        let mut catalog = CatalogReader::open(&self.files, self.manifest, self.skips_damage).await?;
         let mut missing = BTreeSet::new();
         let mut bodies = Bodies::default();
-        while let Some(page) = if skips_damage { catalog.next_usable_page().await? } else { catalog.next_page().await? } {
-            bodies.add(&page)?;
-            bodies.add_unverified(std::mem::take(&mut catalog.skipped_bodies));
-            let mut pending = proved_bodies(&mut bodies, &page);
+        let mut pending = PendingRows::default();
+        let is_shared = store.is_some_and(|store| store.storage().catalog().is_shared());
+        loop {
+            let page = catalog.next_page().await?;
             let session = match store {
                 Some(store) => Some(store.storage().session().await?),
                 None => None,
             };
-            let table = page.table;
             let target = store.zip(session.as_deref()).map(|(store, session)| Target { store, session });
-            let rows = futures::stream::iter(page.rows).map(|(key, value)| async move {
-                if table == tables::BLOBS { self.read_blob(target, &key, &value).await } else { plain_row(table, key, value) }
-            });
-            let at_once = store.map_or(BLOB_CONCURRENCY, |store| store.config().replicator.copies_at_once);
-            let mut rows = rows.buffered(at_once);
-            // Nothing is committed meanwhile, because the blobs in flight make progress only while they are polled.
-            while let Some(row) = rows.next().await {
-                let ReadRow { row, damage: damaged, gaps } = row?;
-                missing.extend(gaps.into_iter().map(Data::Chunk));
-                if let Some(error) = damaged {
-                    if !skips_damage {
-                        return Err(error);
-                    }
-                    damage.push(error);
-                }
-                if let ImportedRow::Blob { record: Some(record), .. } = &row {
-                    bytes += record.content.length();
-                }
-                progress(bytes);
+            let is_end = page.is_none();
+            let page = page.unwrap_or(Page { table: tables::INLINE, rows: Vec::new() });
+            bodies.add(&page)?;
+            bodies.add_unverified(std::mem::take(&mut catalog.skipped_bodies));
+            for row in proved_bodies(&mut bodies, &page) {
                 pending.push(row);
             }
-            if let Some(target) = target {
-                import(target, pending).await?;
+            let table = page.table;
+            let rows = futures::stream::iter(page.rows).map(|(key, value)| async move {
+                match table {
+                    tables::BLOBS => self.read_blob(target, &key, &value).await,
+                    _ => plain_row(table, key, value, is_shared),
+                }
+            });
+            let at_once = store.map_or(BLOB_CONCURRENCY, |store| store.config().replicator.copies_at_once);
+            let mut rows = rows.buffer_unordered(at_once);
+            // Nothing is committed meanwhile, because the blobs in flight make progress only while they are polled.
+            while let Some(row) = rows.next().await {
+                let ReadRow { row, damage, gaps } = row?;
+                missing.extend(gaps.into_iter().map(Data::Chunk));
+                match damage {
+                    Some(error) if !self.skips_damage => return Err(error),
+                    damage => findings.damage.extend(damage),
+                }
+                if let ImportedRow::Blob { record: Some(record), .. } = &row {
+                    progress(record.content.length());
+                }
+                pending.push(row);
+            }
+            // Blobs are committed under the session that has written their chunks. Other pages share a commit.
+            if is_end || table == tables::BLOBS || pending.is_full() {
+                let rows = std::mem::take(&mut pending).rows;
+                if let Some(target) = target {
+                    import(target, rows).await?;
+                }
+            }
+            if is_end {
+                break;
             }
         }
-        damage.extend(catalog.damage());
+        findings.damage.append(&mut catalog.damage);
         missing.extend(bodies.absent.keys().copied().map(Data::Body));
-        let needs = objects_needing(&self.directory, &self.manifest, missing.clone()).await?;
+        let needs = objects_needing(&self.backup.destination, &self.backup.manifest, self.number, missing.clone()).await?;
         if let Some(store) = store
             && !missing.is_empty()
         {
             record_losses(store, &missing, &needs, &bodies).await?;
         }
-        Ok(Findings { damage, lacking: needs.into_iter().map(|need| need.object).collect() })
+        findings.lacking.extend(needs.into_iter().map(|need| need.object));
+        Ok(())
     }
 
     /// Verifies a blob's file, and writes its intact chunks to the target.
@@ -222,18 +322,28 @@ impl Backup {
         let mut blob = Blob { id, content: record.content.clone(), pending_deletion: false };
         let mut gaps = Vec::new();
         let mut damage = None;
-        let mut file = match self.directory.reader(self.manifest.store, &blob_name(id)).await {
+        // An I/O error of a disk is damage. That of a remote says nothing about the file, so the blob must not be skipped.
+        let is_remote = self.files.medium.is_remote();
+        let mut file = match Records::open(&self.files, self.manifest.store, &blob_name(id)).await {
             Ok(file) => file,
+            Err(error @ BackupError::Io(..)) if is_remote => return Err(error),
             Err(error) => return Ok(ReadRow { row: ImportedRow::Blob { id, record: Some(record) }, damage: Some(error), gaps }),
         };
         for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
             match file.next_chunk(chunk.data_length).await {
                 Ok(Some(data)) => {
                     if let Some(Target { store, session }) = target {
-                        write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
+                        let replicator = store.storage().replicator();
+                        let mut retries = store.storage().retry_budget();
+                        while let Err(error) = write_chunk(replicator, session, &mut blob, ordinal, vec![data.clone()]).await {
+                            if !retries.pause().await {
+                                return Err(error.into());
+                            }
+                        }
                     }
                 }
                 Ok(None) => gaps.push(ChunkId { blob: id, ordinal }),
+                Err(error @ BackupError::Io(..)) if is_remote => return Err(error),
                 Err(error) => damage = Some(error),
             }
         }
@@ -244,10 +354,18 @@ impl Backup {
     }
 }
 
-/// A row of any table other than that of the blobs.
-fn plain_row(table: Table, key: Bytes, value: Bytes) -> BackupResult<ReadRow> {
-    let value = if table == tables::QUEUES { in_first_generation(&value)? } else { value };
-    Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
+/// A row of any table other than that of the blobs. `is_shared` says whether it goes to PostgreSQL.
+fn plain_row(table: Table, key: Bytes, value: Bytes, is_shared: bool) -> BackupResult<ReadRow> {
+    let row = match table {
+        // PostgreSQL stores a bucket's usage as deltas.
+        tables::USAGE if is_shared => {
+            let bucket = BucketId(tables::read_number(&key)?);
+            ImportedRow::Usage { bucket, found: None, wanted: Some(UsageRecord::decode(&value)?) }
+        }
+        tables::QUEUES => ImportedRow::Plain { table, key, value: Some(in_first_generation(&value)?) },
+        _ => ImportedRow::Plain { table, key, value: Some(value) },
+    };
+    Ok(ReadRow { row, damage: None, gaps: Vec::new() })
 }
 
 /// Recovers inline bodies that were in corrupt pages, and returns their rows. A body is proved intact if its MD5 equals the ETag
@@ -275,8 +393,8 @@ async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], 
         }
     }
     let replicator = store.storage().replicator();
-    replicator.change_losses(chunks).await.map_err(|error| StoreError::Unavailable(error.0))?;
-    Ok(replicator.record_lost_bodies(lost_bodies).await.map_err(|error| StoreError::Unavailable(error.0))?)
+    replicator.change_losses(chunks).await?;
+    Ok(replicator.record_lost_bodies(lost_bodies).await?)
 }
 
 /// Commits rows, in as many commits as their size requires.

@@ -1,37 +1,35 @@
-//! Writes the catalog file of a backup, from one snapshot (S5).
+//! Writes the rows of one catalog database to a backup, from one snapshot (S5).
 //!
-//! A snapshot belongs to one zone. If that zone fails, the caller starts again with a snapshot of another zone. Inline bodies
-//! never change, so each of them may also come from another zone, or from the previous backup.
+//! A snapshot belongs to one zone or server. If that fails, the caller starts again with another snapshot. Inline bodies never
+//! change, so each of them may also come from another zone, or from the previous generation.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
-use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::keyvalue::Snapshot;
 use cairn_catalog::state::{Table, tables};
-use cairn_catalog::{CatalogError, CatalogResult, InlineBody, ListRows};
+use cairn_catalog::{CatalogError, InlineBody, ListRows};
 use cairn_mutation::{Rule, holds};
+use cairn_replica::Hold;
 use cairn_store::Store;
 use cairn_store::api::StoreError;
 use cairn_store::encryption::master_keys_of_row;
 use cairn_store::secrets::MasterKeyId;
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, InlineId};
-use tokio::sync::oneshot;
 
+use super::catalog::{CatalogReader, CatalogWriter};
 use super::create::{BackupRun, Gap, Shortfall};
-use super::files::{CATALOG_PREFIX, Manifest, Page, Records, catalog_name, copied_tables};
+use super::destination::Destination;
+use super::files::{Manifest, Page, saved_rows};
 use super::needs::{Bodies, Data};
+use super::snapshot::Snapshot;
 use super::{BackupError, BackupResult};
-use crate::migration::{COMMIT_BYTES_MAX, COMMIT_ROWS_MAX};
+use crate::migration::COMMIT_ROWS_MAX;
 
-/// A zone that takes longer for one page counts as hung.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The inline bodies in a page that is read by their IDs.
 const BODIES_MAX: usize = 64;
 
-/// What a catalog file holds.
+/// What the rows of a database hold.
 pub(super) struct WrittenRows {
     pub manifest: Manifest,
     /// The master keys that the rows name.
@@ -39,13 +37,22 @@ pub(super) struct WrittenRows {
     pub shortfall: Shortfall,
 }
 
-/// One attempt to write the file.
+/// One catalog database in a run.
+#[derive(Clone, Copy)]
+pub(super) struct Part<'a> {
+    pub store: &'a Store,
+    pub files: &'a Destination,
+    /// What the previous generation has of it.
+    pub previous: Option<&'a Manifest>,
+    pub hold: &'a Hold,
+}
+
+/// One attempt to write the rows.
 pub(super) struct RowWriter<'a> {
     run: &'a BackupRun,
-    store: &'a Store,
-    /// `None` after the snapshot has been released, or after a read of it has hung.
-    snapshot: Option<Box<dyn Snapshot>>,
-    file: Records,
+    part: Part<'a>,
+    snapshot: Snapshot,
+    catalog: CatalogWriter<'a>,
     bodies: Bodies,
     /// Becomes false when one unavailable body has used up its retry budget. The writer then waits for no further bodies.
     may_retry: bool,
@@ -53,19 +60,14 @@ pub(super) struct RowWriter<'a> {
 }
 
 impl<'a> RowWriter<'a> {
-    /// Writes the file, and adds its counts to the manifest. [`BackupError::Catalog`] means that the snapshot has failed. A
-    /// snapshot pins files of the key-value store, so it is released before any blob is copied.
-    pub async fn write(
-        run: &'a BackupRun,
-        store: &'a Store,
-        snapshot: Box<dyn Snapshot>,
-        manifest: Manifest,
-    ) -> BackupResult<WrittenRows> {
-        let file = run.directory.writer(manifest.store, &catalog_name(manifest.run)).await?;
+    /// Writes the rows, and adds their counts to the manifest. [`BackupError::Catalog`] means that the snapshot has failed. A
+    /// snapshot pins files of the key-value store, or delays vacuum, so it is released before any blob is copied.
+    pub async fn write(run: &'a BackupRun, part: Part<'a>, snapshot: Snapshot, manifest: Manifest) -> BackupResult<WrittenRows> {
+        let catalog = CatalogWriter::new(part.files, manifest.store).await?;
         let written = WrittenRows { manifest, keys: BTreeSet::new(), shortfall: Shortfall::default() };
-        let mut writer = Self { run, store, snapshot: Some(snapshot), file, bodies: Bodies::default(), may_retry: true, written };
-        for table in copied_tables() {
-            match writer.write_table(table).await {
+        let mut writer = Self { run, part, snapshot, catalog, bodies: Bodies::default(), may_retry: true, written };
+        for (table, prefix) in saved_rows() {
+            match writer.write_table(table, &prefix).await {
                 // The bodies that this scan has missed are read one by one below.
                 Err(BackupError::Catalog(_)) if table == tables::INLINE && holds(Rule::S5Failover) => {}
                 result => result?,
@@ -73,42 +75,36 @@ impl<'a> RowWriter<'a> {
         }
         let unreadable = writer.write_absent_bodies().await?;
         // A zone cannot reopen its key-value store while the snapshot is held, and the next step waits for every zone.
-        writer.snapshot = None;
+        writer.snapshot = Snapshot::Ended;
         writer.write_from_any_zone(&unreadable).await?;
         writer.keep_earlier_bodies().await?;
-        run.directory.publish(writer.file.finish().await?).await?;
+        writer.catalog.finish(writer.written.manifest.run).await?;
+        writer.written.manifest.row_bytes = writer.catalog.bytes;
         Ok(writer.written)
     }
 
-    /// Reads on another thread, which a hung disk may never release.
-    async fn read<T: Send + 'static>(&mut self, read: impl FnOnce(&dyn Snapshot) -> T + Send + 'static) -> CatalogResult<T> {
-        let hung = || CatalogError::Unavailable("a zone's key-value store does not respond".to_owned());
-        let snapshot = self.snapshot.take().ok_or_else(hung)?;
-        let (sender, receiver) = oneshot::channel();
-        self.run.environment.executor.spawn_blocking(Box::pin(async move {
-            let result = read(&*snapshot);
-            let _ = sender.send((snapshot, result));
-        }));
-        let Ok(Ok((snapshot, result))) = tokio::time::timeout(PAGE_TIMEOUT, receiver).await else { return Err(hung()) };
-        self.snapshot = Some(snapshot);
-        Ok(result)
-    }
-
-    async fn write_table(&mut self, table: Table) -> BackupResult<()> {
+    /// Writes the rows of a table whose keys start with `prefix`.
+    async fn write_table(&mut self, table: Table, prefix: &[u8]) -> BackupResult<()> {
         let mut after: Option<Bytes> = None;
         loop {
-            let from = after.clone();
-            let rows = match self.read(move |snapshot| page_after(snapshot, table, from.as_deref())).await {
-                Ok(Ok(rows)) => rows,
-                Ok(Err(error)) | Err(error) => {
+            if matches!(self.snapshot, Snapshot::Postgres(_)) && self.part.hold.has_expired() {
+                let reason = "the hold has expired while the catalog was read. Repeat the backup with a longer --hold";
+                return Err(BackupError::Refused(reason.to_owned()));
+            }
+            // Appending a zero byte gives the lowest key that sorts after the last one.
+            let from = after.as_ref().map_or_else(|| prefix.to_vec(), |after| [after, &[0][..]].concat());
+            let mut rows = match self.snapshot.rows(table, from).await {
+                Ok(rows) => rows,
+                Err(error) => {
                     // This query runs only for its side effect: if the catalog cannot read these rows either, it moves its reads
                     // to another zone.
-                    let storage = self.store.storage();
+                    let storage = self.part.store.storage();
                     let request = ListRows { table, after, limit: COMMIT_ROWS_MAX as u32 };
                     let _ = storage.query(|catalog| catalog.rows(request.clone())).await;
                     return Err(error.into());
                 }
             };
+            rows.retain(|(key, _)| key.starts_with(prefix));
             let Some((last, _)) = rows.last() else { return Ok(()) };
             after = Some(last.clone());
             self.append(table, rows).await?;
@@ -134,7 +130,7 @@ impl<'a> RowWriter<'a> {
             page.rows.push((key, value));
         }
         self.bodies.add(&page)?;
-        if page.rows.is_empty() { Ok(()) } else { self.file.append(vec![page.encode()]).await }
+        self.catalog.append(page).await
     }
 
     /// Reads the referenced bodies that the scan of their table has not returned, one by one. Returns the unreadable ones.
@@ -143,11 +139,10 @@ impl<'a> RowWriter<'a> {
         let mut unreadable = Vec::new();
         for ids in absent.chunks(BODIES_MAX) {
             let keys: Vec<Bytes> = ids.iter().map(|id| tables::inline_key(*id)).collect();
-            let lookups =
-                self.read(move |snapshot| keys.iter().map(|key| snapshot.get(tables::INLINE, key).ok()).collect::<Vec<_>>());
+            let lookups = self.snapshot.get(tables::INLINE, keys).await?;
             let mut rows = Vec::new();
-            for (&id, lookup) in ids.iter().zip(lookups.await?) {
-                let Some(stored) = lookup else {
+            for (&id, lookup) in ids.iter().zip(lookups) {
+                let Ok(stored) = lookup else {
                     unreadable.push(id);
                     continue;
                 };
@@ -178,7 +173,7 @@ impl<'a> RowWriter<'a> {
 
     /// Reads a body that the snapshot's zone cannot give.
     async fn body_of_any_zone(&mut self, id: InlineId) -> BackupResult<Result<Bytes, Gap>> {
-        let store = self.store;
+        let store = self.part.store;
         let mut retries = store.storage().retry_budget();
         loop {
             match store.storage().query(|catalog| catalog.inline_body(id)).await {
@@ -200,26 +195,23 @@ impl<'a> RowWriter<'a> {
         }
     }
 
-    /// Takes the bodies that the store has lost from the previous backup (S6). An ID means the same body in both (S7).
+    /// Takes the bodies that the store has lost from the previous generation (S6). An ID means the same body in both (S7).
     async fn keep_earlier_bodies(&mut self) -> BackupResult<()> {
-        let directory = &self.run.directory;
-        let own = catalog_name(self.written.manifest.run);
-        for name in directory.list("").await? {
-            let is_earlier = name.starts_with(CATALOG_PREFIX) && !name.starts_with(&own) && !name.contains('.');
-            if !is_earlier || !holds(Rule::S6Kept) {
-                continue;
-            }
-            let mut earlier = directory.reader(self.written.manifest.store, &name).await?;
-            while !self.bodies.absent.is_empty() {
-                let mut page = match earlier.next_page().await {
-                    Ok(Some(page)) if page.table == tables::INLINE => page,
-                    Ok(Some(_)) => continue,
-                    Ok(None) | Err(BackupError::Damaged(..)) => break,
-                    Err(error) => return Err(error),
-                };
-                page.rows.retain(|(key, _)| fill_gap(&mut self.written.shortfall, key));
-                self.append(tables::INLINE, page.rows).await?;
-            }
+        let Some(previous) = self.part.previous.filter(|_| !self.bodies.absent.is_empty() && holds(Rule::S6Kept)) else {
+            return Ok(());
+        };
+        let mut earlier = match CatalogReader::open(self.part.files, previous, true).await {
+            Err(BackupError::Damaged(..)) => return Ok(()),
+            earlier => earlier?,
+        };
+        while !self.bodies.absent.is_empty() {
+            let mut page = match earlier.next_page_of(tables::INLINE).await {
+                Ok(Some(page)) => page,
+                Ok(None) | Err(BackupError::Damaged(..)) => break,
+                Err(error) => return Err(error),
+            };
+            page.rows.retain(|(key, _)| fill_gap(&mut self.written.shortfall, key));
+            self.append(tables::INLINE, page.rows).await?;
         }
         Ok(())
     }
@@ -233,18 +225,4 @@ fn fill_gap(shortfall: &mut Shortfall, key: &[u8]) -> bool {
         return false;
     }
     shortfall.kept.insert(body)
-}
-
-fn page_after(snapshot: &dyn Snapshot, table: Table, after: Option<&[u8]>) -> CatalogResult<Vec<(Bytes, Bytes)>> {
-    let mut rows = Vec::new();
-    let mut bytes = 0;
-    for row in snapshot.range(table, after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
-        let (key, value) = row?;
-        bytes += key.len() + value.len();
-        rows.push((key, value));
-        if rows.len() >= COMMIT_ROWS_MAX || bytes >= COMMIT_BYTES_MAX {
-            break;
-        }
-    }
-    Ok(rows)
 }

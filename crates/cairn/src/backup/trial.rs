@@ -58,15 +58,14 @@ impl Restored {
     }
 }
 
-/// Resolves the directory for the temporary store, and checks that it is suitable.
-pub async fn check_location(backup: &Backup, directory: &Path, parent: &Path) -> ClientResult<PathBuf> {
-    let parent = resolve_outside(parent, &[directory.to_owned()]).await.map_err(Failure::invalid)?;
+/// Resolves the directory for the temporary store, and checks that it is suitable. `directory` has that of the backup, if any.
+pub async fn check_location(backup: &Backup, directory: &[PathBuf], parent: &Path) -> ClientResult<PathBuf> {
+    backup.check_databases(1).map_err(Failure::invalid)?;
+    let parent = resolve_outside(parent, directory).await.map_err(Failure::invalid)?;
     if !parent.is_dir() {
         return Err(Failure::invalid(format!("{} is not a directory. Create it, or name another one.", parent.display())));
     }
-    let files = directory.read_dir().map_err(failed)?.filter_map(|entry| entry.ok()?.metadata().ok());
-    let catalog_bytes: u64 = files.filter(std::fs::Metadata::is_file).map(|file| file.len()).sum();
-    let needed = (backup.manifest.blob_bytes + catalog_bytes) * ZONE_COUNT as u64 + DISK_BYTES_MIN;
+    let needed = (backup.manifest.blob_bytes + backup.manifest.row_bytes) * ZONE_COUNT as u64 + DISK_BYTES_MIN;
     let free = RealDisk::new().free_bytes(&parent).await.map_err(failed)?;
     if free < needed {
         let parent = parent.display();
@@ -99,7 +98,7 @@ pub async fn run(backup: &Backup, keys: &[MasterKey], parent: &Path, output: Out
 }
 
 async fn restore_and_audit(backup: &Backup, store: &Store, output: Output) -> ClientResult<Restored> {
-    let findings = backup.restore(store, false, progress(output, backup, "Restoring the backup.")).await.map_err(failed)?;
+    let findings = backup.restore(&[store], false, progress(output, backup, "Restoring the backup.")).await.map_err(failed)?;
     let report = audit(store, output).await?;
     let objects = report.objects;
     let contents = &report.contents;

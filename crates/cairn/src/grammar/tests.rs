@@ -13,8 +13,8 @@ const PAGE: &str = include_str!("../../../../docs/reference/command-line.md");
 /// Actions that none of the page's verbs describes. Before you add one, try an option of `set` or `show`.
 const ACTIONS: &str = "abandon-volume accept adopt adopt-directory approve block can-stop choose-history compare confirm \
     confirm-backup discard drain explain export failures finalize-format finish history import init lock make-private narrow \
-    pause policy promote publish purge replace restore restored resume retry reviewed rewind rewrap rotate run send-received \
-    suspend switch terminate unblock undrain unpublish unwrap users verify watch wrap";
+    pause policy promote publish purge replace restore restored resume retry reviewed rewind rewrap rotate run schedule \
+    send-received suspend switch terminate unblock undrain unpublish unschedule unwrap users verify watch wrap";
 
 /// Every visible command with its path.
 fn tree() -> Vec<(String, Command)> {

@@ -493,11 +493,21 @@ async fn shards(text: &mut Exposition, services: &Services) {
 }
 
 async fn backups(text: &mut Exposition, admin: &Admin, services: &Services) {
-    if services.first.backend.log().is_some() {
-        embedded_backups(text, admin, services).await;
-    } else {
-        postgres_backups(text, services).await;
+    let of_catalog = async {
+        if services.first.backend.log().is_none() {
+            postgres_backups(text, services).await;
+        }
+    };
+    let (of_store, ()) =
+        tokio::join!(tokio::time::timeout(USAGE_TIMEOUT, Box::pin(cairn_admin_server::backup_status(admin))), of_catalog);
+    let Ok(Ok((latest, taken_ms))) = of_store else { return };
+    let state = latest.as_ref().map(|latest| latest.state);
+    // A gateway reports its own run even if it cannot read the time.
+    if taken_ms.is_some() || state != Some(api::BackupState::Running) {
+        text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
     }
+    text.single(&BACKUP_FAILED, u8::from(matches!(state, Some(api::BackupState::Failed | api::BackupState::NeedsKey))));
+    text.single(&BACKUP_LACKING, latest.and_then(|latest| latest.contents).map_or(0, |contents| contents.lacking_objects));
 }
 
 /// What the backup tools of the PostgreSQL databases report.
@@ -517,17 +527,6 @@ async fn postgres_backups(text: &mut Exposition, services: &Services) {
     if let Some(seconds) = reports.iter().flatten().filter_map(|report| report.wal_full_in_seconds).min() {
         text.single(&CATALOG_WAL_REMAINING, seconds);
     }
-}
-
-async fn embedded_backups(text: &mut Exposition, admin: &Admin, services: &Services) {
-    if let Ok(Ok(taken_ms)) =
-        tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(services.first.catalog.notes())).await
-    {
-        text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
-    }
-    let latest = admin.backups.latest();
-    text.single(&BACKUP_FAILED, u8::from(latest.as_ref().is_some_and(|latest| latest.state == api::BackupState::Failed)));
-    text.single(&BACKUP_LACKING, latest.and_then(|latest| latest.contents).map_or(0, |contents| contents.lacking_objects));
 }
 
 /// Sums a value over all catalog databases.

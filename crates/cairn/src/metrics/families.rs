@@ -189,11 +189,11 @@ families! {
     CATALOG_TIME_LAG = "cairn_catalog_time_lag_seconds" Gauge []
         "How far catalog time is behind the gateway's clock, for example after downtime; negative if it is ahead.";
     BACKUP_TIME = "cairn_backup_last_success_timestamp_seconds" Gauge []
-        "When the last complete or partial backup began, in Unix seconds; 0 if there is none. Embedded mode only.";
+        "When the last complete or partial backup began, in Unix seconds; 0 if there is none.";
     BACKUP_FAILED = "cairn_backup_failed" Gauge []
-        "1 if the most recent backup since startup failed or was stopped. Embedded mode only.";
+        "1 if the most recent backup failed, was stopped, or needs a master key that is not saved.";
     BACKUP_LACKING = "cairn_backup_lacking_objects" Gauge []
-        "The lost objects that the most recent backup since startup lacks. Embedded mode only.";
+        "The lost objects that the most recent backup lacks.";
 
     REPAIR_KNOWN = "cairn_repair_known" Gauge []
         "1 if the repair backlog could be read from the catalog; otherwise the rebuilding and incomplete_blobs metrics are absent.";

@@ -45,8 +45,13 @@ impl Scratch {
 
     #[track_caller]
     pub fn assert_fails(&self, data: &Path, line: &str, parts: &[&str]) {
+        self.assert_exits(1, data, line, parts);
+    }
+
+    #[track_caller]
+    pub fn assert_exits(&self, code: i32, data: &Path, line: &str, parts: &[&str]) {
         let outcome = Outcome::of(&mut self.command(data, line));
-        assert_eq!(outcome.code, 1, "{line}: {outcome:?}");
+        assert_eq!(outcome.code, code, "{line}: {outcome:?}");
         assert_contains(&(outcome.output + &outcome.error), parts);
     }
 
@@ -72,7 +77,7 @@ impl Scratch {
     }
 
     /// The files of the backup whose relative path starts with this text.
-    fn files_named(&self, start: &str) -> Vec<PathBuf> {
+    pub fn files_named(&self, start: &str) -> Vec<PathBuf> {
         let start = self.path("backup").join(start).display().to_string();
         self.files().into_keys().filter(|path| path.display().to_string().starts_with(&start)).collect()
     }
@@ -155,7 +160,7 @@ async fn a_backup_under_load_restores_every_acknowledged_write() {
             let is_ahead = || steps.borrow().iter().zip(start).all(|(now, start)| *now > start + 2 * KEYS);
             WAIT.until("every key is overwritten", async || is_ahead()).await;
             let acknowledged = *steps.borrow();
-            let mut command = scratch.command(&service.data, "create backup --json");
+            let mut command = scratch.command(&service.data, "create backup --keep 0 --json");
             let outcome = tokio::task::spawn_blocking(move || Outcome::of(&mut command)).await.unwrap();
             assert_eq!(outcome.code, 0, "{outcome:?}");
             runs.push((acknowledged, serde_json::from_str::<Value>(&outcome.output).unwrap()));
@@ -216,8 +221,8 @@ async fn erasure_coded_blobs_and_catalog_time_are_restored() {
     let scratch = Scratch::of(&service);
     assert_eq!(scratch.json(&service.data, "create backup")["bytesCopied"], body.len());
 
-    // The backup becomes ten days old, and gets the manifest of release 0.4.0.
-    let manifest = scratch.path("backup/manifest");
+    // The backup becomes ten days old, and loses the fields that the manifest of release 0.4.0 lacks.
+    let manifest = scratch.path("backup/manifest-1");
     let text = std::fs::read_to_string(&manifest).unwrap();
     let mut fields: Value = serde_json::from_str(text.rsplit_once("\ncrc32c ").unwrap().0).unwrap();
     fields["catalogTimeMs"] = (fields["catalogTimeMs"].as_u64().unwrap() - 864_000_000).into();
@@ -253,9 +258,9 @@ async fn an_interrupted_run_leaves_the_previous_backup_whole() {
     put(&service, "new", vec![2; 100_000]).await;
 
     // A run fails at its last step.
-    let obstacle = scratch.path("backup/manifest.new");
+    let obstacle = scratch.path("backup/manifest-2.new");
     std::fs::create_dir(&obstacle).unwrap();
-    scratch.assert_fails(&service.data, "create backup", &["The backup failed", "manifest.new"]);
+    scratch.assert_fails(&service.data, "create backup", &["The backup failed", "manifest-2"]);
     scratch.assert_fails(&service.data, "status", &["The backup failed"]);
     assert!(service.metrics().await.1.value("cairn_backup_failed", &[]) > 0.5);
     assert_unchanged();
@@ -270,6 +275,7 @@ async fn an_interrupted_run_leaves_the_previous_backup_whole() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let service = service.kill_and_restart();
+    assert!(service.metrics().await.1.value("cairn_backup_failed", &[]) > 0.5);
     assert_eq!(client.wait().unwrap().code(), Some(1));
     assert_unchanged();
     let restored = scratch.restore("");
@@ -277,7 +283,8 @@ async fn an_interrupted_run_leaves_the_previous_backup_whole() {
 
     // The next run reuses what the failed ones copied, and removes the rest.
     std::fs::remove_dir(&obstacle).unwrap();
-    assert!(scratch.json(&service.data, "create backup")["bytesReused"].as_u64() >= Some(100_000));
+    scratch.assert_fails(&service.data, "status", &["The backup failed"]);
+    assert!(scratch.json(&service.data, "create backup --keep 0")["bytesReused"].as_u64() >= Some(100_000));
     assert_eq!((scratch.files_named("blobs").len(), scratch.files_named("catalog").len()), (2, 1));
     assert!(get(&scratch.restore("").root, "large").await == Some(vec![3; 9 << 20]));
     scratch.assert_fails(&service.data, "stop", &["no backup is running"]);
@@ -298,7 +305,8 @@ async fn damage_is_reported_and_an_unfinished_restore_is_not_served() {
         std::fs::write(file, bytes).unwrap();
     };
     let blob = scratch.files().into_iter().find(|(_, bytes)| bytes.get(50_000) == Some(&1)).unwrap().0;
-    for file in [scratch.path("backup/manifest"), scratch.files_named("catalog").remove(0), blob.clone()] {
+    let piece = scratch.files_named("rows").remove(0);
+    for file in [scratch.path("backup/manifest-1"), scratch.files_named("catalog").remove(0), piece.clone(), blob.clone()] {
         flip(&file);
         let corrupt = format!("{} is corrupt", file.file_name().unwrap().display());
         scratch.assert_fails(&service.data, "verify backup", &[&corrupt]);
@@ -318,6 +326,8 @@ async fn damage_is_reported_and_an_unfinished_restore_is_not_served() {
     assert!(get(&partial.root, "kept").await == Some(vec![2; 100_000]));
     let audit = partial.run("data-audit start --settle 1s");
     assert!(audit.code == 1 && audit.output.contains("lost") && !audit.output.contains("kept"), "{audit:?}");
+    // A run also replaces a corrupt piece of metadata, which every generation may share.
+    flip(&piece);
     assert_eq!(scratch.json(&service.data, "create backup")["blobsCopied"], 1);
     scratch.json(&service.data, "verify backup");
 }
@@ -331,10 +341,10 @@ async fn a_restore_that_skips_damage_keeps_what_is_intact_in_the_same_files() {
     }
     let scratch = Scratch::of(&service);
     scratch.json(&service.data, "create backup");
-    for (start, fill) in [("blobs", 1), ("catalog", 3)] {
-        let file = scratch.files_named(start).remove(0);
-        let mut bytes = std::fs::read(&file).unwrap();
-        let offset = bytes.windows(100).position(|run| run == [fill; 100]).unwrap();
+    for fill in [1, 3] {
+        let find =
+            |(file, bytes): (PathBuf, Vec<u8>)| Some((file, bytes.windows(100).position(|run| run == [fill; 100])?, bytes));
+        let (file, offset, mut bytes) = scratch.files().into_iter().find_map(find).unwrap();
         bytes[offset + 50] = 0;
         std::fs::write(file, bytes).unwrap();
     }
@@ -375,10 +385,10 @@ async fn wrong_directories_and_wrong_keys_are_refused() {
     for body in [r#"{"directory":"relative"}"#, &format!(r#"{{"directory":"{}","holdSeconds":0}}"#, target.display())] {
         assert_eq!(service.post("/v1/backup", body).0, 400, "{body}");
     }
-    let zones = ["a", "b", "c"].map(|name| format!("[[zones]]\nname = \"{name}\"\nmasters = [\"{name}.invalid:9333\"]\n"));
-    std::fs::write(scratch.path("clustered.toml"), zones.concat()).unwrap();
-    for line in ["create backup", RESTORE] {
-        scratch.assert_fails(&data, &format!("{line} --config clustered.toml"), &["clustered-backup.md"]);
+    for line in
+        ["create s3://bucket", "create s3:/bucket", "create https://s3.invalid/bucket", "create a --s3 https://s3.invalid"]
+    {
+        scratch.assert_fails(&data, line, &["write s3://BUCKET/PREFIX"]);
     }
 
     // The store is rolled back to a copy from before the backup, so it lacks what the backup has.

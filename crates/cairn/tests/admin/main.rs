@@ -19,6 +19,7 @@ mod documents;
 mod encryption;
 mod everyday;
 mod explain;
+mod generations;
 mod jobs;
 mod metrics;
 mod minio;

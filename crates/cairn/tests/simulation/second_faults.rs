@@ -9,6 +9,7 @@
 mod backups;
 mod coverage;
 mod faults;
+mod generations;
 mod histories;
 mod objects;
 mod oracle;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_admin_api::{
-    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, List, NEARLY_FULL, Page, Queue, StoreStatus,
-    TenantFilter, TraceCounts, TraceTotal, TraceTotalKind, UsageSummary, VaultState, endpoints, name_databases,
+    CatalogStatus, DataState, EncryptionStatus, Job, JobState, List, NEARLY_FULL, Page, Queue, StoreStatus, TenantFilter,
+    TraceCounts, TraceTotal, TraceTotalKind, UsageSummary, VaultState, endpoints, name_databases,
 };
 
 use super::{in_time, percent_full};
@@ -102,28 +102,19 @@ pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
 }
 
 pub async fn of_services(client: &Client) -> Vec<String> {
-    let (catalog, keys, backup, jobs, queues, imports, root_keys) = tokio::join!(
+    let (catalog, keys, jobs, queues, imports, root_keys) = tokio::join!(
         in_time(client.call(endpoints::GetCatalog())),
         in_time(client.call(endpoints::GetEncryption())),
-        in_time(client.call(endpoints::GetBackup())),
         in_time(client.list(endpoints::GetJobs())),
         in_time(client.list_known(endpoints::ListQueues(TenantFilter::default()))),
         in_time(client.list_known(endpoints::ListImports(Page::default()))),
         in_time(client.call(endpoints::GetRootKeys())),
     );
     let root_keys = root_keys.map(|keys| crate::root_key_warnings(&keys));
-    let backup_problem = match backup {
-        // No backup has run since the gateway started.
-        Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
-        response => response.map(|backup| backup.problem),
-    };
     [
         of("the catalog", catalog, |first| of_catalog(&first)),
         of("the master key", keys, |status| of_master_keys(&status)),
         of("the root keys", root_keys, std::convert::identity),
-        of("the backup", backup_problem, |problem| {
-            problem.map(|_| "The last backup failed; see `cairn backup status`.".to_owned())
-        }),
         of("the jobs", jobs, |jobs| of_jobs(&jobs)),
         of("replication and notifications", queues, |queues| {
             let rest = of_unavailable_databases("replication and notifications", &queues);

@@ -2,15 +2,14 @@
 //! reads none of the backup's files itself.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::CatalogError;
-use cairn_disk::Environment;
 use cairn_engines::embedded::Engines;
 use cairn_engines::master_key::FileKeys;
-use cairn_maintenance::backup::{Backup, BackupRun, NamedObject};
+use cairn_maintenance::backup::{
+    Backup, BackupRun, Directory, Medium, NamedObject, RunOptions, Source, SourceCatalog, Start, record_export,
+};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;
@@ -47,6 +46,10 @@ pub enum Demand {
     /// It completes, unless power is lost or it names a loss that is not accepted.
     Succeeds,
     MayFail,
+}
+
+pub fn medium(disk: &SimDisk) -> Arc<dyn Medium> {
+    Directory::at(Arc::new(disk.clone()), DIRECTORY)
 }
 
 fn numbers(objects: &[NamedObject]) -> BTreeSet<usize> {
@@ -87,31 +90,44 @@ impl Site {
         if self.backups.objects.is_empty() {
             return Ok(());
         }
-        Box::pin(self.check_restore()).await.map_err(|reason| format!("in the restored store: {reason}"))
+        let Backups { disk, objects, lacking } = &self.backups;
+        let (objects, lacking) = (objects.clone(), lacking.clone());
+        let backup = Backup::open(medium(disk), None, None).await.map_err(text)?;
+        Box::pin(self.check_restore(&backup, &objects, &lacking))
+            .await
+            .map_err(|reason| format!("in the restored store: {reason}"))
     }
 
     /// Backs the store up to the directory on this disk. Returns the objects that the backup reports as missing.
     pub async fn run_backup(&mut self, gateway: &Gateway, disk: SimDisk) -> Result<BTreeSet<usize>, String> {
-        let log = gateway.engines.log.clone();
-        let environment = Environment { disk: Arc::new(disk), ..self.environment() };
-        let run = BackupRun::new(environment, log.store(), DIRECTORY.into());
-        let snapshot = move || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(text(error)));
-        let result = Box::pin(run.run(&gateway.client.store, snapshot, HOLD)).await.map_err(text);
+        self.run_backup_keeping(gateway, disk, Duration::ZERO).await
+    }
+
+    pub async fn run_backup_keeping(
+        &mut self,
+        gateway: &Gateway,
+        disk: SimDisk,
+        keep: Duration,
+    ) -> Result<BTreeSet<usize>, String> {
+        let (log, store) = (gateway.engines.log.clone(), gateway.client.store.clone());
+        let options = RunOptions { start: Start::Create, hold: HOLD, keep: Some(keep) };
+        let run = BackupRun::new(self.environment(), log.store(), medium(&disk), options);
+        record_export(&store, &store.master_key_id().to_string()).await.map_err(text)?;
+        let result = run.run(&[Source { store, catalog: SourceCatalog::Embedded(log) }], None).await.map_err(text);
         tracing::info!("the backup ended with {result:?}");
         result.map(|()| numbers(&run.progress().lacking))
     }
 
-    async fn check_restore(&mut self) -> Result<(), String> {
+    /// Fails unless the backup verifies, and restores these objects apart from those that it lacks.
+    pub async fn check_restore(&mut self, backup: &Backup, objects: &Objects, lacking: &BTreeSet<usize>) -> Result<(), String> {
         let mut restored = Self::empty(self.random.random(), Stored::Copies, self.subject);
         restored.key = self.key.clone();
         restored.wall = self.wall;
-        let Backups { disk, objects, lacking } = &self.backups;
-        let backup = Backup::open(Arc::new(disk.clone()), Path::new(DIRECTORY)).await.map_err(text)?;
         let verified = backup.verify(drop).await.map_err(text)?;
         if !verified.damage.is_empty() || numbers(&verified.lacking) != *lacking {
             return Err(format!("the verification found {:?}, and {:?} missing", verified.damage, numbers(&verified.lacking)));
         }
-        let reported = restored.restore(&backup).await?;
+        let reported = restored.restore(backup).await?;
         restored.boot(End::PowerLoss);
         let gateway = restored.start(Pace::Stalled).await?;
         let listed = gateway.listed_losses().await?;
@@ -135,14 +151,14 @@ impl Site {
         let environment = self.environment();
         let exported = KeyRing::new(self.key.clone().ok_or("no key was exported")?);
         let engines = Engines::open(&environment, &locations(), self.engine_settings(Pace::Stalled)).await.map_err(text)?;
-        Backup::begin_restore(&*engines.catalog).await.map_err(text)?;
+        assert!(Backup::begin_restore(&*engines.catalog).await.map_err(text)?);
         engines.key_shares.install(&backup.select_keys(&exported).map_err(text)?, &FileKeys::default()).await.map_err(text)?;
         let catalog = engines.catalog.clone();
         let zones = engines.zones();
         let random = environment.random.clone();
         let config = StoreConfig { runs_jobs: false, ..self.config(Pace::Stalled) };
         let store = Store::start(StoreParts { catalog, zones, random, keys: exported, config });
-        let findings = backup.restore(&store, false, drop).await.map_err(text)?;
+        let findings = backup.restore(&[&store], false, drop).await.map_err(text)?;
         store.stop(Duration::from_secs(5)).await;
         engines.close().await;
         Ok(numbers(&findings.lacking))

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::ledger::{Ledger, Review};
 use super::turn::Turn;
 use super::{History, Living, Method, Universe};
-use crate::second_faults::backups::{DIRECTORY, text};
+use crate::second_faults::backups::{DIRECTORY, medium, text};
 use crate::second_faults::site::{End, Pace, Site};
 
 /// The virtual time within which a migration must finish.
@@ -206,7 +206,7 @@ impl Universe {
         site.wall = self.wall;
         self.note("restore");
         let lacking = simulate(Box::pin(async {
-            let backup = Backup::open(Arc::new(disk), Path::new(DIRECTORY)).await.map_err(text)?;
+            let backup = Backup::open(medium(&disk), None, None).await.map_err(text)?;
             site.restore(&backup).await
         }))?;
         if !lacking.is_empty() {
