@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Credentials, Empty, Secret};
+use crate::{Credentials, Secret};
 
 /// The start of a destination that is a bucket.
 pub const BACKUP_URL_SCHEME: &str = "s3://";

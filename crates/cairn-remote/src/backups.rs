@@ -216,6 +216,7 @@ impl NewFile for Upload {
                     if self.buffer.len() == PART_BYTES {
                         let part = std::mem::take(&mut self.buffer).freeze();
                         self.send_part(part).await?;
+                        self.buffer.reserve(PART_BYTES);
                     }
                     self.buffer.extend_from_slice(&piece.split_to(piece.len().min(PART_BYTES - self.buffer.len())));
                 }

@@ -82,7 +82,7 @@ pub enum Command {
     },
     /// Manage a running store: buckets, access keys, tenants, live requests, zones and upgrades
     Admin(AdminOptions),
-    /// Back up an embedded store while it serves, verify a backup, or restore one
+    /// Back up the store while it serves, verify a backup, or restore one
     #[command(after_help = "A restore also needs the master key: cairn admin master-key export master.key")]
     Backup(BackupOptions),
     /// Wrap the keys of a master key file with Vault, or unwrap them

@@ -37,7 +37,9 @@ def seen(gateway: Gateway, key: tuple[str, str]) -> dict[str, Any]:
         return {name: value.read() if name == "Body" else value for name, value in response.items() if name != "ResponseMetadata"}
 
     s3 = client(gateway.endpoint, key=key)
-    found = {"buckets": content(s3.list_buckets()), "admin": gateway.admin("bucket list --tenant acme")["items"]}
+    # The public URLs start with the gateway's own address.
+    listed = gateway.succeeds("--json bucket list --tenant acme").replace(gateway.endpoint, "")
+    found: dict[str, Any] = {"buckets": content(s3.list_buckets()), "admin": listed}
     for bucket in (entry["Name"] for entry in found["buckets"]["Buckets"]):
         for call in ["list_object_versions", "list_multipart_uploads", *SETTINGS]:
             found[f"{bucket} {call}"] = content(getattr(s3, call)(Bucket=bucket))

@@ -1,11 +1,13 @@
-"""A backup at a remote is encrypted and authenticated, and needs no right to delete (S10)."""
+"""A backup at a remote is encrypted and authenticated, and needs no right to delete (S10). A schedule needs no administrator."""
 
 import json
+import os
 import random
 import subprocess
 from typing import Any
 
-from harness import BUCKET, Gateway, GatewayTest, Minio
+import pytest
+from harness import BUCKET, Gateway, GatewayTest, Minio, eventually
 
 APPEND_ONLY = {
     "Version": "2012-10-17",
@@ -84,3 +86,41 @@ class RemoteBackups(GatewayTest):
             named = f"s3://vault/{large} is {'corrupt' if data else 'missing'}"
             self.backup(f"verify {remote} --master-key-file second.key", 1, named)
             self.backup(f"--data refused-{number} restore {remote} --master-key-file second.key", 1, named)
+
+
+class Unattended(GatewayTest):
+    @pytest.mark.extended
+    def test_the_gateway_resumes_a_killed_run_and_keeps_to_its_schedule(self) -> None:
+        self.embedded()
+        self.s3.create_bucket(Bucket=BUCKET)
+        self.gateway.put("first")
+        self.admin("master-key export key")
+        self.output("cairn backup --data new create backup")
+
+        def status() -> Any:
+            return json.loads(self.shell("cairn backup --data new status --json").stdout or "{}")
+
+        def has_written(generation: int) -> bool:
+            return (found := status()).get("state") == "done" and found["contents"]["generation"] >= generation
+
+        # A FIFO in place of the blob's file blocks the run.
+        (fifo,) = (self.directory / "backup/blobs").glob("*/*")
+        fifo.unlink()
+        os.mkfifo(fifo)
+        self.spawn("run", ["cairn", "backup", "--data", "new", "schedule", "backup", "--cron", "* * * * *"])
+        eventually("the run has its snapshot", lambda: (found := status()).get("state") == "running" and found["contents"])
+        self.gateway.kill()
+        fifo.unlink()
+        self.embedded()
+        self.assertIn("its gateway stopped", self.shell("cairn backup --data new status").stderr)
+        eventually("the run is resumed", lambda: has_written(2), 180)
+        self.gateway.put("second")
+        later = status()["contents"]["generation"] + 1
+        eventually("a scheduled run follows", lambda: has_written(later) and status()["contents"]["blobs"] == 2, 180)
+        self.output("cairn backup verify backup --master-key-file key --restore-in .")
+
+        # The disk is no longer mounted.
+        (self.directory / "backup").rename(self.directory / "unmounted")
+        failure = "no longer holds the store's backup"
+        eventually("a scheduled run fails", lambda: failure in self.shell("cairn backup --data new status").stderr, 180)
+        self.assertFalse((self.directory / "backup").exists())

@@ -216,7 +216,7 @@ fn describe_schedule(BackupSchedule { cron, directory, next }: &BackupSchedule) 
 /// The line of `cairn status` about the backup.
 pub(super) fn summary(latest: Option<&Backup>) -> String {
     let Some(Backup { last_complete, schedule, .. }) = latest else {
-        return "none; see docs/operations/backup-and-restore.md".to_owned();
+        return "none is known; see docs/operations/backup-and-restore.md".to_owned();
     };
     let last = last_complete.as_ref().map_or_else(|| "none is complete".to_owned(), |time| format!("taken at {time}"));
     let next = schedule.as_ref().map_or_else(|| "none is scheduled".to_owned(), |schedule| format!("next at {}", schedule.next));

@@ -145,7 +145,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "changes",
-        what: "replicas are complete and verified, a lost store is recovered from one, and a rewind undoes damage",
+        what: "a lost store is recovered from a verified replica or a remote backup, and a rewind undoes damage",
         needs: WITH_MINIO,
         seconds: 103,
         cpu_seconds: 86,
@@ -301,11 +301,12 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "changes-extended",
-        what: "the formats, filters and backlogs of notifications, replication after a migration, and a large rewind",
+        what: "the formats, filters and backlogs of notifications, replication after a migration, a large rewind, unattended backups",
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
             "tests/gateway/changes/",
+            "crates/cairn-admin-server/src/backups/",
             "crates/cairn-remote/src/client/",
             "crates/cairn-remote/src/delivery/",
             "crates/cairn-s3/src/operation/bucket_notification.rs",
@@ -313,8 +314,8 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-maintenance/src/migration.rs",
         ],
         needs: WITH_MINIO,
-        seconds: 120,
-        cpu_seconds: 60,
+        seconds: 300,
+        cpu_seconds: 100,
         minutes_max: 20,
         run: |context| run_with_load(context, extended(&["gateway/changes"], 3)),
         ..SUITE
