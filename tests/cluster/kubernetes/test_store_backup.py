@@ -97,6 +97,8 @@ class StoreBackup(unittest.TestCase):
         self.assertIn("/backup/restored-1 is complete", documented("back up now"))
 
         documented("delete the old backup", f"FROM=store TOOLS={images.TOOLBOX}")
-        eventually(
-            "the old backup is gone", lambda: [path.parent.name for path in node.disk.glob("*/*/manifest")] == ["restored-1"], 60
-        )
+
+        def backups() -> set[str]:
+            return {path.parent.name for path in node.disk.glob("*/*/manifest-*")}
+
+        eventually("the old backup is gone", lambda: backups() == {"restored-1"}, 60)

@@ -136,6 +136,8 @@ fn only_requests_reject_unknown_fields() {
             "NewTermination",
             "RetentionLimit",
             "PromoteServer",
+            "BackupRemote",
+            "MasterKeyExport",
         ]
         .contains(&name.as_str());
         assert_eq!(schema["additionalProperties"] == Value::Bool(false), is_request, "{name}");
