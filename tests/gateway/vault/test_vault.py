@@ -101,7 +101,7 @@ class Embedded(WithVault):
 
         self.output(f"{admin} rewrap new --vault-token-file admin-token; {admin} rewrap elsewhere {other_server}")
         self.assertEqual([self.vault.keys_of(file) for file in ["new", "elsewhere"]], [keys, keys])
-        self.assertEqual(self.shell("cairn backup --data store create backup").returncode, 3, "the key is not saved")
+        self.output("cairn backup --data store create backup")
         self.output(f"cairn backup verify backup --master-key-file new {self.vault.options()}")
         gateway.stop()
         gateway = self.serve(f"--master-key-file new {self.vault.options()}")
