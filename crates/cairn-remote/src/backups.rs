@@ -14,7 +14,7 @@ use cairn_s3_wire::xml::{self, Element, leaf, node};
 use cairn_store::api::{GetObject, ObjectStore, StoreError};
 use http::{HeaderMap, Method, StatusCode};
 
-use crate::client::{S3Client, TcpNetwork, VIRTUAL_HOST};
+use crate::client::{S3Client, TcpNetwork, VIRTUAL_HOST, s3_url};
 use crate::{RemoteError, RemoteResult};
 
 /// The size of each part of a large file. Some services require equal parts.
@@ -60,7 +60,7 @@ impl BackupBucket {
         }
         let (bucket, prefix) = path.split_once('/').map_or((path, String::new()), |(bucket, rest)| (bucket, format!("{rest}/")));
         let BackupRemote { url, region, virtual_hosted, ca, credentials } = remote;
-        let url = if *virtual_hosted { url.replace(VIRTUAL_HOST, "://").replacen("://", VIRTUAL_HOST, 1) } else { url.clone() };
+        let url = s3_url(url, *virtual_hosted || url.contains(VIRTUAL_HOST));
         let (id, secret) = (&credentials.access_key_id, &credentials.secret_access_key.0);
         let region = region.as_deref().unwrap_or("us-east-1");
         let client = Arc::new(S3Client::new(&url, region, ca.as_deref(), id, secret, environment, Arc::new(TcpNetwork))?);

@@ -13,7 +13,7 @@ mod imports;
 mod remotes;
 
 pub use self::backups::BackupBucket;
-pub use self::client::{Network, TcpNetwork, Transport, VIRTUAL_HOST};
+pub use self::client::{Network, TcpNetwork, Transport, VIRTUAL_HOST, s3_url};
 pub use self::delivery::{QueueStatus, Resolution, Selection, SetAsidePage, counters as delivery_counters, new_secret};
 pub use self::error::{RemoteError, RemoteResult};
 pub use self::imports::{ImportTarget, Imports, StartOptions, counters as import_counters, fuzz_listing, suggested_policy};

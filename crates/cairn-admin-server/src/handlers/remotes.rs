@@ -3,7 +3,7 @@
 use cairn_admin_api::{
     AddedRemote, FailureCode, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
 };
-use cairn_remote::{Added, Definition, StoredRemote, VIRTUAL_HOST};
+use cairn_remote::{Added, Definition, StoredRemote, VIRTUAL_HOST, s3_url};
 use cairn_store::api::{Author, retry_on_conflict};
 use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
@@ -257,11 +257,6 @@ async fn grants_to_remove(services: &Services, disallow: Vec<RemoteGrant>, is_s3
 
 async fn added_view(services: &Services, name: String, Added { record, problem, warnings }: Added) -> ApiResult<AddedRemote> {
     Ok(AddedRemote { remote: view(services, name, record).await?, secret: None, problem, warnings })
-}
-
-fn s3_url(url: &str, is_virtual_hosted: bool) -> String {
-    let url = url.trim().trim_end_matches('/').to_ascii_lowercase().replace(VIRTUAL_HOST, "://");
-    if is_virtual_hosted { url.replacen("://", VIRTUAL_HOST, 1) } else { url }
 }
 
 fn broker_list(text: &str) -> String {

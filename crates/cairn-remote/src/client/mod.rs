@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio_rustls::rustls::ClientConfig;
 
-pub use self::s3::{Answer, S3Client, VIRTUAL_HOST};
+pub use self::s3::{Answer, S3Client, VIRTUAL_HOST, s3_url};
 pub use self::tcp::TcpNetwork;
 pub use self::tls::trusting;
 

@@ -34,6 +34,12 @@ const INLINE_HASH_BYTES_MAX: usize = 64 << 10;
 /// A message from the remote is cut to this many characters.
 const MESSAGE_LENGTH_MAX: usize = 300;
 
+/// The URL of an S3 service, in the form that its client takes.
+pub fn s3_url(url: &str, is_virtual_hosted: bool) -> String {
+    let url = url.trim().trim_end_matches('/').to_ascii_lowercase().replace(VIRTUAL_HOST, "://");
+    if is_virtual_hosted { url.replacen("://", VIRTUAL_HOST, 1) } else { url }
+}
+
 impl From<ErrorResponse> for RemoteError {
     fn from(ErrorResponse { status, code, message, .. }: ErrorResponse) -> Self {
         let advice = match code.as_str() {
