@@ -9,7 +9,7 @@
 set -eu
 cd "$(dirname "$0")"
 PATH=$PATH:/usr/local/bin:/usr/local/sbin:/usr/sbin:/sbin
-host='' address='' identity='' volume_mib='' backup_path='' services=''
+host='' address='' identity='' volume_mib='' backup_path='' store_path='' restore_from='' services=''
 # shellcheck source=/dev/null
 . ./host.env
 programs=/usr/local/lib/cairn
@@ -126,26 +126,47 @@ check_directory() {
     fi
 }
 
-# The repository has its own directory, so that pgBackRest fails instead of filling the mount point while nothing is mounted.
-check_backup_path() {
-    mount=${backup_path%/*}
+# pgBackRest and the gateway each get a directory in the destination. While nothing is mounted, they cannot create it again in the
+# mount point, and fail instead of filling the system disk.
+check_backup_paths() {
+    mount=$(dirname "${store_path:-$backup_path}") writers="each zone's database host"
+    [ -z "$store_path" ] || writers="every host"
     if ! device=$(timeout --signal=KILL 10 stat -c %d "$mount/." 2>/dev/null); then
-        problem "the backup destination $mount is missing or does not respond. Mount it on each zone's database host."
+        problem "the backup destination $mount is missing or does not respond. Mount it on $writers."
     elif [ "$device" = "$(stat -c %d /)" ]; then
-        problem "the backup destination $mount is on the root file system. Mount storage there that all database hosts share."
-    elif [ -d "$backup_path" ] && id postgres >/dev/null 2>&1 && ! as_postgres test -w "$backup_path"; then
-        problem "postgres cannot write to $backup_path. Give that user the same ID on each zone's database host."
+        problem "the backup destination $mount is on the root file system. Mount the same storage there on $writers."
+    else
+        check_backup_owner postgres "$backup_path" "each zone's database host"
+        check_backup_owner cairn "$store_path" "every host"
     fi
 }
 
-as_postgres() {
-    setpriv --reuid=postgres --regid=postgres --init-groups "$@"
+# check_backup_owner USER PATH HOSTS
+check_backup_owner() {
+    if [ -d "$2" ] && id "$1" >/dev/null 2>&1 && ! as_user "$1" test -w "$2"; then
+        problem "$1 cannot write to $2. Give that user the same ID on $3."
+    fi
 }
 
+check_restore_directory() {
+    if ! timeout --signal=KILL 10 stat "$restore_from" >/dev/null 2>&1; then
+        problem "$restore_from is missing or does not respond. Mount it on every host, or remove restore_from from the cluster file if the store is restored."
+    elif id cairn >/dev/null 2>&1 && ! as_user cairn test -r "$restore_from/cairn-backup"; then
+        problem "cairn cannot read a backup in $restore_from. Check the path, and that this user has the ID of the files' owner."
+    fi
+}
+
+# as_user USER COMMAND...
+as_user() {
+    account=$1
+    shift
+    setpriv --reuid="$account" --regid="$account" --init-groups "$@"
+}
+
+# install_backup_path USER PATH MODE
 install_backup_path() {
-    [ -d "$backup_path" ] || as_postgres mkdir -m 750 "$backup_path" 2>/dev/null ||
-        install -d -o postgres -g postgres -m 750 "$backup_path" || true
-    as_postgres test -w "$backup_path" || problem "postgres cannot write to $backup_path. Let that user enter and write ${backup_path%/*}."
+    [ -d "$2" ] || as_user "$1" mkdir -m "$3" "$2" 2>/dev/null || install -d -o "$1" -g "$1" -m "$3" "$2" || true
+    as_user "$1" test -w "$2" || problem "$1 cannot write to $2. Let that user enter and write ${2%/*}."
 }
 
 # keys_in FILE: prints the master keys without comments.
@@ -236,9 +257,10 @@ process_of() {
     systemctl show --value --property MainPID "$1"
 }
 
-# is_outdated PATH...: a service needs a restart if one of its files is newer than its process. The gateway reloads s3.pem.
+# is_outdated PATH...: a service needs a restart if one of its files is newer than its process. The gateway reloads s3.pem, and
+# the files for the backup's bucket.
 is_outdated() {
-    [ -n "$(find "$@" -type f ! -name s3.pem -newermt "$(($(ps -o etimes= -p "$pid") - 1)) seconds ago" -print -quit)" ]
+    [ -n "$(find "$@" -type f ! -name s3.pem ! -name 'backup-*' -newermt "$(($(ps -o etimes= -p "$pid") - 1)) seconds ago" -print -quit)" ]
 }
 
 start_service() {
@@ -311,7 +333,8 @@ keys_in etc/gateway/master-key >"$keys"
 check_host
 check_programs
 each check_directory
-[ -z "$backup_path" ] || check_backup_path
+[ -z "$backup_path$store_path" ] || check_backup_paths
+case $restore_from in /*) check_restore_directory ;; esac
 [ $problems != 0 ] || check_cluster
 if [ $problems != 0 ]; then
     echo "Nothing was changed." >&2
@@ -332,7 +355,9 @@ ln -sfn "$programs/host/main.py" "$tool"
 [ -e /etc/cairn/host.json ] || record_rotation
 put etc/host.json /etc/cairn/host.json root 644
 each install_service
-[ -z "$backup_path" ] || install_backup_path
+[ -z "$backup_path" ] || install_backup_path postgres "$backup_path" 750
+[ -z "$store_path" ] || install_backup_path cairn "$store_path" 700
+[ -e etc/gateway/backup-credentials ] || rm -f /etc/cairn/gateway/backup-credentials
 if [ -e /etc/cairn/cairn.toml ] && ! cmp -s etc/cairn.toml /etc/cairn/cairn.toml; then
     cp -p /etc/cairn/cairn.toml /etc/cairn/cairn.toml.previous
 fi
@@ -361,7 +386,7 @@ sync --file-system /etc/cairn "$programs"/*
 remove_old_gate
 check_processes
 [ $problems = 0 ] || exit 1
-[ -n "$restores" ] || "$tool" check-started ${skipped:+--without-gateway}
+[ -n "$restores" ] || "$tool" check-started ${skipped:+--without-gateway} ${restore_from:+--may-restore}
 [ -z "$rejoins$restores" ] || "$tool" resume-volume-growth
 [ -z "$started" ] || echo "Started on $host:$started"
 if [ -n "$outdated" ]; then

@@ -26,6 +26,7 @@ from machine import (
     admin,
     is_primary,
     patroni_processes,
+    run,
     say,
     state_of,
     sync,
@@ -34,6 +35,8 @@ from machine import (
 )
 
 START_SECONDS = 120
+# A gateway that cannot open the backup to restore exits within this time.
+RESTORE_START_SECONDS = 40
 
 
 def check_before(machine: Machine, found: dict[str, str], default: Path, restores: bool = False) -> None:
@@ -91,8 +94,8 @@ def check_majority(machine: Machine) -> None:
         raise Unreachable("etcd needs its other members")
 
 
-def check_started(machine: Machine, has_gateway: bool) -> None:
-    """Fails unless this host works, or only waits for other hosts."""
+def check_started(machine: Machine, has_gateway: bool, may_restore: bool) -> None:
+    """Fails unless this host works, or only waits for other hosts or for the restore of the store."""
     if machine.own.database and machine.backup_interval_seconds:
         archive.backups()
     try:
@@ -103,10 +106,22 @@ def check_started(machine: Machine, has_gateway: bool) -> None:
     tools = Tools()
     wait(lambda: check_database(machine, tools), START_SECONDS)
     if has_gateway and any(machine.member(host).get("replication") for host in machine.first_hosts):
-        try:
-            wait(lambda: admin("catalog", "status"), START_SECONDS)
-        except Failure as failure:
+        check_gateway(may_restore)
+
+
+def gateway_process() -> int:
+    return int(run(["systemctl", "show", "--value", "--property=MainPID", GATEWAY]))
+
+
+def check_gateway(may_restore: bool) -> None:
+    """A restore can take hours, so its gateways only have to keep running."""
+    process = gateway_process()
+    try:
+        wait(lambda: admin("catalog", "status"), RESTORE_START_SECONDS if may_restore else START_SECONDS)
+    except Failure as failure:
+        if not (may_restore and process and process == gateway_process()):
             raise Failure(f"the gateway cannot use the catalog: {failure}. See: journalctl -u {GATEWAY}") from None
+        say(f"The gateway serves once the backup is restored. Do not stop a gateway until then. See: journalctl -u {GATEWAY}")
 
 
 def check_database(machine: Machine, tools: Tools) -> None:

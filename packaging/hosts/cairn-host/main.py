@@ -92,7 +92,9 @@ def parser() -> argparse.ArgumentParser:
     # For the units and install.sh.
     for name in ("upkeep", "backup", "check-data", "rejoin-etcd", "prepare-restore", "resume-volume-growth"):
         commands.add_parser(name)
-    commands.add_parser("check-started").add_argument("--without-gateway", action="store_true")
+    started = commands.add_parser("check-started")
+    started.add_argument("--without-gateway", action="store_true")
+    started.add_argument("--may-restore", action="store_true")
     before = commands.add_parser("check-before")
     before.add_argument("--restore", action="store_true")
     before.add_argument("etc", type=Path)
@@ -169,7 +171,7 @@ def dispatch(machine: Machine, options: argparse.Namespace) -> None:
         "rejoin-etcd": lambda: etcd.rejoin(machine),
         "prepare-restore": lambda: installation.prepare_restore(machine),
         "resume-volume-growth": lambda: installation.resume_volume_growth(machine),
-        "check-started": lambda: installation.check_started(machine, not options.without_gateway),
+        "check-started": lambda: installation.check_started(machine, not options.without_gateway, options.may_restore),
     }
     actions[options.name]()
 

@@ -197,6 +197,18 @@ class BackupTest(unittest.TestCase):
                 self.assertRaisesRegex(Failure, "has a table", restore.test, mock.Mock(), mock.Mock(), Path(name))
 
 
+class StoreRestore(unittest.TestCase):
+    def test_only_a_gateway_that_keeps_running_during_a_restore_may_be_unready(self) -> None:
+        unready = mock.Mock(side_effect=Failure("starting"))
+        self.enterContext(mock.patch.multiple(installation, admin=unready, START_SECONDS=0, RESTORE_START_SECONDS=0))
+        with mock.patch("installation.gateway_process", return_value=7):
+            installation.check_gateway(may_restore=True)
+            self.assertRaisesRegex(Failure, "cannot use the catalog", installation.check_gateway, may_restore=False)
+        for processes in ([7, 8], [7, 0], [0, 0]):
+            with mock.patch("installation.gateway_process", side_effect=processes):
+                self.assertRaisesRegex(Failure, "cannot use the catalog", installation.check_gateway, may_restore=True)
+
+
 class VolumeGrowth(unittest.TestCase):
     def resume(self, disks: int) -> list[str]:
         """Returns the commands for the master. Its outputs are those of SeaweedFS 4.18 with one server that has no volume."""

@@ -7,8 +7,6 @@ import load
 import machines
 import pytest
 import recoveries
-from harness import Gateway, Sandbox, client
-from machines import WORKSTATION, sh
 from three_hosts import (
     DATABASE,
     GENEVA,
@@ -24,6 +22,7 @@ from three_hosts import (
     primary,
     restore,
     review,
+    start_outside_store,
 )
 
 
@@ -60,23 +59,10 @@ def test_restore_to_a_time() -> None:
     healthy()
 
 
-def start_outside_store() -> None:
-    Path("backup-credentials").write_text("aws_access_key_id = OUTSIDESTORE\naws_secret_access_key = outside/store+secret\n")
-    sh(
-        f"""openssl req -x509 -newkey rsa:2048 -nodes -keyout backup.key -out backup-ca.crt -days 2 \
-            -subj /CN=backup.example.net -addext subjectAltName=DNS:backup.example.net,IP:{WORKSTATION}"""
-    )
-    command = f"cairn serve --data outside --listen {WORKSTATION}:9443 --tls-cert backup-ca.crt --tls-key backup.key"
-    key = ("OUTSIDESTORE", "outside/store+secret")
-    Gateway(Sandbox("outside", Path.cwd()), "outside", command, port=9443, key=key)
-    client(f"https://{WORKSTATION}:9443", attempts=5, key=key, ca="backup-ca.crt").create_bucket(Bucket="backups")
-
-
 @pytest.mark.usefixtures("store")
 def test_lost_catalog() -> None:
     """All three copies are destroyed under load, and the backup is in an outside bucket."""
-    start_outside_store()
-    bucket = block("backup-bucket.toml").replace("example.net", "example.net:9443")
+    bucket = start_outside_store()
     Path("cluster.toml").write_text(block("cluster.toml").split("[backup]")[0] + bucket)
     with load.running("a change of the repository"):
         follow_steps()

@@ -18,8 +18,8 @@ from typing import Any
 
 import load
 import machines
-from harness import eventually
-from machines import WAIT_SECONDS, Host, sh
+from harness import Gateway, Sandbox, client, eventually
+from machines import WAIT_SECONDS, WORKSTATION, Host, sh
 
 REPOSITORY = Path(__file__).parents[3]
 HOSTS = [Host("geneva", "10.0.1.10"), Host("gland", "10.0.2.10"), Host("lucerne", "10.0.3.10")]
@@ -147,6 +147,20 @@ def start_balancer(options: str = "") -> None:
     configuration = Path("cluster/haproxy.cfg").read_text().replace("/etc/haproxy/cairn-ca.crt", "cluster/client/ca.crt")
     Path("haproxy.cfg").write_text(configuration)
     sh(f"haproxy -D -f haproxy.cfg -p haproxy.pid {options} >/dev/null 2>&1")
+
+
+def start_outside_store() -> str:
+    """Runs another store on the workstation. Returns the table `[backup]` for its bucket."""
+    Path("backup-credentials").write_text("aws_access_key_id = OUTSIDESTORE\naws_secret_access_key = outside/store+secret\n")
+    sh(
+        f"""openssl req -x509 -newkey rsa:2048 -nodes -keyout backup.key -out backup-ca.crt -days 2 \
+            -subj /CN=backup.example.net -addext subjectAltName=DNS:backup.example.net,IP:{WORKSTATION}"""
+    )
+    command = f"cairn serve --data outside --listen {WORKSTATION}:9443 --tls-cert backup-ca.crt --tls-key backup.key"
+    key = ("OUTSIDESTORE", "outside/store+secret")
+    Gateway(Sandbox("outside", Path.cwd()), "outside", command, port=9443, key=key)
+    client(f"https://{WORKSTATION}:9443", attempts=5, key=key, ca="backup-ca.crt").create_bucket(Bucket="backups")
+    return block("backup-bucket.toml").replace("example.net", "example.net:9443")
 
 
 def start_clients() -> None:

@@ -15,7 +15,7 @@ use serde::Serialize;
 use toml::Spanned;
 use toml::de::DeTable;
 
-use super::backup::Backup;
+use super::backup::{Backup, Restore, StoreBackup};
 use crate::config::values::{ParseError, Value, any_strings, document, entries, error_at, scalar, string, tables, unknown_key};
 
 const KEYS: [&str; 9] = [
@@ -184,6 +184,16 @@ impl ClusterFile {
     /// The first host of each zone, in the order of the zones.
     pub fn first_hosts(&self) -> impl Iterator<Item = &Host> + Clone {
         self.hosts.iter().filter(|host| host.database.is_some())
+    }
+
+    /// The gateways' backup of the whole store.
+    pub fn store_backup(&self) -> Option<&StoreBackup> {
+        self.backup.as_ref()?.store.as_ref()
+    }
+
+    /// The backup that the gateways restore if the catalog is empty.
+    pub fn restore(&self) -> Option<&Restore> {
+        self.backup.as_ref()?.restore.as_ref()
     }
 
     /// The endpoints that are names.

@@ -3,11 +3,14 @@
 use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS, Output};
 use super::ports::{HealthPort, PROXY_PROTOCOL};
-use super::render::{GATEWAY_FILE, S3_CERTIFICATE, Service, connections, services};
+use super::render::{GATEWAY_FILE, RELOADED_FILES, Service, connections, services};
 use super::rotation::{Rotation, Step, secret_name};
 use super::state::InstalledCluster;
 
-const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
+const ADMIN: &str = "sudo cairn admin --config /etc/cairn/cairn.toml";
+const BACK_UP: &str = "sudo cairn backup --config /etc/cairn/cairn.toml create --ignore-existing";
+const RESTORE_REMINDER: &str = "\nbackup.restore_from is set. Until the store is restored, skip `cairn-host restart`. \
+    Afterwards, remove the key.\n";
 const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
     (docs/operations/hosts-backup.md).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
@@ -38,12 +41,30 @@ fn first_steps(output: &Output, layout: &ClusterFile) -> Vec<String> {
     let directory = output.directory.display();
     let mut steps = vec![format!("Back up {directory}. It holds the master key, and every later run needs it.")];
     steps.extend(layout.hosts.iter().map(|host| installation(output, host)));
-    steps.push(format!("On any host, wait for the store: {WAIT} --timeout 5m"));
+    if let Some(restore) = layout.restore() {
+        steps.push(format!("On any host, wait for the restore of {}: {ADMIN} zone wait --timeout 24h", restore.address));
+        steps.push(format!("Review the store, as this command explains: {ADMIN} catalog status"));
+    } else {
+        steps.push(format!("On any host, wait for the store: {ADMIN} zone wait --timeout 5m"));
+    }
+    steps.extend(store_backup_steps(layout, None));
     steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
     if !layout.load_balancers.is_empty() {
         steps.push(format!("Put a load balancer in front of the gateways: {}", balancer_advice(output, layout)));
     }
+    if layout.restore().is_some() {
+        steps.push("Remove restore_from and restore_generation from the cluster file, and run this command again.".to_owned());
+    }
     steps
+}
+
+/// The steps that complete the store's first backup at a new address. `previous` is the address of the previous run.
+fn store_backup_steps(layout: &ClusterFile, previous: Option<&str>) -> Vec<String> {
+    let Some(store) = layout.store_backup().filter(|store| previous != Some(store.address.as_str())) else { return Vec::new() };
+    vec![
+        format!("On any host, confirm that you have a copy of the master key: {ADMIN} master-key confirm-backup"),
+        format!("On any host, wait for the first backup to {}: {BACK_UP}", store.address),
+    ]
 }
 
 /// The steps that bring an installed cluster up to date.
@@ -74,6 +95,7 @@ fn update_steps(output: &Output, layout: &ClusterFile, previous: &InstalledClust
     if !layout.load_balancers.is_empty() && has_changed(output, files, "haproxy") {
         steps.push(format!("Update the load balancers, and reload them: {}", balancer_advice(output, layout)));
     }
+    steps.extend(store_backup_steps(layout, previous.store_backup.as_deref()));
     steps
 }
 
@@ -95,6 +117,9 @@ fn update_reminders(output: &Output, layout: &ClusterFile, previous: &InstalledC
         if output.secret_path(&next_generation_directory).exists() {
             text.push_str("It may have the secrets of an unfinished rotation too. Finish that, and then run another.\n");
         }
+    }
+    if layout.restore().is_some() {
+        text.push_str(RESTORE_REMINDER);
     }
     text
 }
@@ -126,8 +151,7 @@ fn needs_restart(output: &Output, files: &Files, host: &Host, service: &Service)
         return false;
     }
     let changed_settings = changed_paths(output, files, &format!("{root}/etc/{}/", service.configuration));
-    // The gateway reloads its certificate by itself.
-    let have_settings_changed = changed_settings.iter().any(|path| !path.ends_with(S3_CERTIFICATE));
+    let have_settings_changed = changed_settings.iter().any(|path| !RELOADED_FILES.iter().any(|name| path.ends_with(*name)));
     let is_gateway_changed = service.unit == "cairn" && has_changed(output, files, &format!("{root}/etc/{GATEWAY_FILE}"));
     has_changed(output, files, &unit) || have_settings_changed || is_gateway_changed
 }

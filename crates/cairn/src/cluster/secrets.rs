@@ -76,7 +76,13 @@ impl Secrets {
             Ok(hex::encode(bytes) + "\n")
         };
         let invalid = |name: &str, rule: &str| format!("{} must hold {rule}", output.secret_path(name).display());
-        let keys = loader.keep("master-key", || random(32))?;
+        let keys = loader.keep("master-key", || match layout.restore() {
+            Some(_) => Err(format!(
+                "restore_from needs the master key of the store that was backed up. Copy that file to {}",
+                output.secret_path("master-key").display()
+            )),
+            None => random(32),
+        })?;
         if values(&keys).next().is_none() || !values(&keys).all(|(_, key)| crate::master_key::is_key(key)) {
             return Err(invalid("master-key", "keys of 64 hexadecimal digits or wrapped by Vault, one per line"));
         }

@@ -10,6 +10,9 @@ use super::rotation::Rotation;
 use crate::config::values::{ParseError, error_at};
 
 const REMOVAL: &str = "Drain or abandon its volumes (docs/operations/zones.md), and then run this with --allow-removal";
+/// The output directory may have a generated master key, and the hosts may have created a store.
+const LATE_RESTORE: &str = "restore_from is for a new installation on empty hosts, but the output directory has another. Move \
+    that directory away and keep it, or name a new one with --output";
 
 /// The contents of `state.json`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +27,12 @@ pub struct InstalledCluster {
     pub has_proxy_protocol: bool,
     #[serde(default)]
     pub rotation: Rotation,
+    /// The address of the gateways' backup.
+    #[serde(default)]
+    pub store_backup: Option<String>,
+    /// The address of the backup that the installation restores.
+    #[serde(default)]
+    restore_from: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +51,11 @@ impl InstalledCluster {
     pub fn after(previous: Option<&Self>, layout: &mut ClusterFile, allows_removal: bool) -> Result<Self, ParseError> {
         if let Some(previous) = previous {
             previous.check_first_hosts(layout)?;
+            if previous.restore_from.is_none()
+                && let Some(restore) = layout.restore()
+            {
+                return error_at(restore.offset, LATE_RESTORE);
+            }
             for known in &previous.hosts {
                 match layout.hosts.iter_mut().find(|host| host.name == known.name) {
                     Some(host) => known.apply_to(host, allows_removal)?,
@@ -61,7 +75,9 @@ impl InstalledCluster {
         let hosts = layout.hosts.iter().map(known).collect();
         let has_proxy_protocol = !layout.load_balancers.is_empty();
         let rotation = previous.map_or_default(|previous| previous.rotation);
-        Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol, rotation })
+        let store_backup = layout.store_backup().map(|store| store.address.clone());
+        let restore_from = layout.restore().map(|restore| restore.address.clone());
+        Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol, rotation, store_backup, restore_from })
     }
 
     /// Rejects a change to `tls` or to the zones' first hosts. They cannot change because etcd records its members' names and

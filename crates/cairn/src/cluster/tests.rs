@@ -3,6 +3,8 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
 
+const NIGHTLY: &str = "store_schedule = '0 2 * * *'";
+
 /// A directory with the cluster file of the getting-started page.
 struct Workstation(tempfile::TempDir);
 
@@ -33,6 +35,19 @@ impl Workstation {
 
     fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Runs the example with a host that is only a gateway, `h1`, and with these lines in `[backup]`.
+    fn run_with_backup(&self, lines: &str) -> Result<String, String> {
+        let gateway = "[[hosts]]\nname = 'h1'\nzone = 'gland'\naddress = '10.0.4.1'";
+        self.run(format!("{}\n{gateway}\n[backup]\n{lines}\n", example()), false)
+    }
+
+    /// The gateway's settings for backups on `h1`, which the gateway must accept.
+    fn backup_settings(&self) -> Vec<String> {
+        let file = "hosts/h1/etc/cairn.toml";
+        crate::config::of_file(&self.path(file)).unwrap();
+        self.read(file).lines().filter_map(|line| line.strip_prefix("backup.")).map(|line| line.replace('"', "")).collect()
     }
 
     /// Makes a mistake in the example, and expects its message at the line that has `marker`.
@@ -276,6 +291,91 @@ fn a_backup_is_encrypted_with_a_passphrase_that_is_never_replaced() {
 }
 
 #[test]
+fn every_gateway_backs_the_store_up_to_a_directory_that_it_can_write() {
+    let workstation = Workstation::new();
+    let own = |name: &str| workstation.read(&format!("hosts/h1/{name}"));
+    workstation.run_with_backup("destination = '/mnt/backup'").unwrap();
+    assert!(workstation.backup_settings().is_empty() && own("host.env").contains("\nstore_path=\nrestore_from=\n"));
+
+    let lines = "destination = '/mnt/backup'\nstore_schedule = \" 30\\t3  * * *\"";
+    let report = workstation.run_with_backup(lines).unwrap();
+    assert_eq!(workstation.backup_settings(), ["destination = /mnt/backup/store", "schedule = 30 3 * * *"]);
+    let steps = ["On gland-1: sudo cairn-host restart", "On h1: sudo cairn-host restart", "confirm-backup", "/mnt/backup/store"];
+    assert!(steps.map(|step| report.find(step).unwrap()).is_sorted(), "{report}");
+    assert!(own("host.env").contains("\nstore_path=/mnt/backup/store\n"));
+    let unit = own("units/cairn.service");
+    assert!(unit.contains("\nProtectSystem=strict\n") && unit.contains("\nReadWritePaths=-/mnt -/srv\n"), "{unit}");
+    assert!(workstation.run_with_backup(lines).unwrap().contains("is up to date"));
+
+    let report = workstation.run_with_backup(&format!("destination = '/backup'\n{NIGHTLY}")).unwrap();
+    assert!(report.contains("first backup to /backup/store") && own("units/cairn.service").contains("\nProtectSystem=full\n"));
+
+    let host = "[[hosts]]\nname = 'h2'\nzone = 'gland'\naddress = '10.0.4.2'\ndisks = ['/mnt/a']";
+    let error = workstation.run_with_backup(&format!("destination = '/mnt/a/backup'\n{NIGHTLY}\n{host}")).unwrap_err();
+    assert!(error.contains("holds the store"), "{error}");
+}
+
+#[test]
+fn gateways_get_the_key_of_the_bucket_only_if_they_use_it() {
+    let workstation = Workstation::new();
+    let write_key = |secret: &str| {
+        fs::write(workstation.0.path().join("key"), format!("aws_access_key_id = id\naws_secret_access_key = {secret}")).unwrap();
+    };
+    let credentials = "hosts/h1/etc/gateway/backup-credentials";
+    let bucket = "destination = 's3://backups'\ncredentials_file = 'key'";
+    write_key("first/secret");
+    workstation.run_with_backup(bucket).unwrap();
+    assert!(workstation.backup_settings().is_empty() && !workstation.path(credentials).exists());
+
+    let lines = format!("{bucket}\n{NIGHTLY}\nendpoint = 'backup.example.net:9443'\nca_file = 'cluster/client/ca.crt'");
+    workstation.run_with_backup(&lines).unwrap();
+    let expected = [
+        "destination = s3://backups/store",
+        "schedule = 0 2 * * *",
+        "endpoint = https://backup.example.net:9443",
+        "region = us-east-1",
+        "credentials_file = /etc/cairn/gateway/backup-credentials",
+        "ca_file = /etc/cairn/gateway/backup-ca.crt",
+    ];
+    assert_eq!(workstation.backup_settings(), expected);
+    assert!(workstation.read("hosts/h1/etc/gateway/backup-ca.crt").contains("BEGIN CERTIFICATE"));
+    assert!(workstation.read("hosts/h1/host.env").contains("\nstore_path=\n"));
+    assert!(!workstation.read("hosts/h1/etc/cairn.toml").contains("first/secret") && is_private(&workstation.path("")));
+
+    write_key("second/secret");
+    let report = workstation.run_with_backup(&lines).unwrap();
+    assert!(report.contains("h1/install.sh") && !report.contains("restart") && !report.contains("first backup"), "{report}");
+    assert_eq!(workstation.read(credentials), "[default]\naws_access_key_id = id\naws_secret_access_key = second/secret\n");
+}
+
+#[test]
+fn a_restore_needs_a_new_installation_with_the_old_master_key() {
+    let workstation = Workstation::new();
+    fs::write(workstation.0.path().join("key"), "aws_access_key_id = id\naws_secret_access_key = secret\n").unwrap();
+    let bucket = "destination = 's3://backups/new'\ncredentials_file = 'key'";
+    let lines = format!("{bucket}\nrestore_from = 'S3://backups/old/store/'\nrestore_generation = 7");
+    let error = workstation.run_with_backup(&lines).unwrap_err();
+    assert!(error.ends_with("cluster/secrets/master-key") && !workstation.path("").exists(), "{error}");
+
+    let key = "ab".repeat(32) + "\n";
+    fs::create_dir_all(workstation.path("secrets")).unwrap();
+    fs::write(workstation.path("secrets/master-key"), &key).unwrap();
+    let report = workstation.run_with_backup(&lines).unwrap();
+    let steps = ["h1/install.sh", "the restore of s3://backups/old/store:", "catalog status", "Remove restore_from"];
+    assert!(steps.map(|step| report.find(step).unwrap()).is_sorted(), "{report}");
+    let expected =
+        ["restore_from = s3://backups/old/store", "restore_generation = 7", "endpoint = https://s3.us-east-1.amazonaws.com"];
+    assert_eq!(workstation.backup_settings()[..3], expected);
+    assert!(workstation.read("hosts/h1/host.env").contains("\nrestore_from=s3://backups/old/store\n"));
+    assert!(workstation.run_with_backup(&lines).unwrap().contains("restore_from is set"));
+
+    assert!(!workstation.run_with_backup(bucket).unwrap().contains("restore_from"));
+    assert!(workstation.backup_settings().is_empty() && !workstation.path("hosts/h1/etc/gateway/backup-credentials").exists());
+    assert!(workstation.run_with_backup(&lines).unwrap_err().contains("is for a new installation"));
+    assert_eq!(workstation.read("hosts/h1/etc/gateway/master-key"), key);
+}
+
+#[test]
 fn a_mistake_in_the_backup_is_named() {
     let workstation = Workstation::new();
     fs::write(workstation.0.path().join("two"), "aws_access_key_id = a\naws_access_key_id = b\n").unwrap();
@@ -293,6 +393,15 @@ fn a_mistake_in_the_backup_is_named() {
         ("destination = 'https://s3.example.net/backups'".to_owned(), "as endpoint"),
         ("destination = \"s3://backups/a\\nrepo1-cipher-type=none\"".to_owned(), "invalid destination"),
         ("destination = 's3://backups'".to_owned(), "needs credentials_file"),
+        ("destination = '/mnt/backup'\nstore_schedule = 'nightly'".to_owned(), "store_schedule: "),
+        ("destination = '/mnt/backup'\nstore_schedule = true".to_owned(), "store_schedule: "),
+        ("destination = '/mnt/backup'\nrestore_generation = 3".to_owned(), "only with restore_from"),
+        ("destination = '/mnt/backup'\nrestore_from = '/mnt/old'\nrestore_generation = 'last'".to_owned(), "a whole number"),
+        ("destination = '/mnt/backup'\nrestore_from = 'old'".to_owned(), "not an absolute path"),
+        ("destination = '/mnt/backup'\nrestore_from = 's3://backups/store'".to_owned(), "of the same service"),
+        ("destination = '/mnt/backup'\nrestore_from = '/mnt/backup/'".to_owned(), "ends in /store"),
+        (format!("destination = '/mnt/backup'\n{NIGHTLY}\nrestore_from = '/mnt/backup/store'"), "Set a new destination"),
+        (format!("{bucket} = 'two'\nregion = 'a\"b'"), "region: "),
         (format!("{bucket} = 'temporary'"), "which expire"),
         (format!("{bucket} = 'absent'"), "credentials_file: "),
         (format!("{bucket} = 'two'"), "must have one line"),
