@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import gc
 import hashlib
 import http.client
 import json
@@ -19,6 +20,8 @@ ROOT = "root"
 ANONYMOUS = "anonymous"
 # The limit of a wait for a background job.
 WAIT_SECONDS = 180
+# boto3's models are many small objects, which the default threshold would collect again and again.
+gc.set_threshold(200_000)
 
 
 def credentials(key: str) -> dict[str, str]:

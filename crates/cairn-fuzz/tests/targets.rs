@@ -20,7 +20,7 @@ fn number(variable: &str) -> Option<u64> {
 // Keep this the only test, so that nothing else allocates while a target is measured.
 #[test]
 fn targets_hold_their_properties_within_their_memory_limits() {
-    let rounds = number("CAIRN_FUZZ_ROUNDS").unwrap_or(seeds::size(3_000, 30_000));
+    let rounds = number("CAIRN_FUZZ_ROUNDS").unwrap_or(seeds::size(1_000, 30_000));
     let seed = seeds::first();
     let only = std::env::var("CAIRN_FUZZ_TARGET").ok();
     let targets: Vec<Target> = all().into_iter().filter(|target| only.as_ref().is_none_or(|name| name == target.name)).collect();

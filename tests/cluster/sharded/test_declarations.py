@@ -17,6 +17,8 @@ from cluster.sharded.store import FAULTS, PRIMARY_WAIT, Store, fill
 from gateway.changes.receivers import replication, versioned
 from harness import KEY, SECRET, Gateway, eventually, status_of
 
+pytestmark = pytest.mark.extended
+
 # A response that takes this long has waited for the database.
 SECONDS_MAX = PRIMARY_WAIT * 0.7
 # The gateway starts while the database is down.

@@ -35,6 +35,7 @@ def hinted_reads(store: Store, request: Callable[[], object]) -> list[int]:
     return [new - old for old, new in zip(before, counters(), strict=True)]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("database", [0, 1])
 @pytest.mark.parametrize("options", [{}, {"ServerSideEncryption": "AES256"}])
 def test_a_repeated_download_uses_its_hint(store: Store, database: int, options: dict[str, str]) -> None:

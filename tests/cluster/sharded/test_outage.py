@@ -15,6 +15,8 @@ from gateway.changes.receivers import replication, versioned
 from gateway.tenants.provider import Connection
 from harness import CREDENTIALS, OtherCairn, body, client, error_of, eventually, status_of
 
+pytestmark = pytest.mark.extended
+
 REQUESTS_MAX = 32
 READERS = 200
 # A request that takes longer has waited for the database. The admission queue holds a request for at most QUEUE_SECONDS.

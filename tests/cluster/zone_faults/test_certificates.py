@@ -4,6 +4,7 @@ import json
 import os
 from typing import Any
 
+import pytest
 from harness import ZONES, Machine, Postgres
 from harness.postgres import account
 
@@ -13,6 +14,7 @@ SIGNED = f"""openssl req -x509 -nodes -subj /CN=authority -keyout root.key -out 
 openssl x509 -req -in server.csr -CA root.crt -CAkey root.key -CAcreateserial -out server.crt"""
 
 
+@pytest.mark.extended
 class Certificates(Machine):
     def finding(self, commands: str, ca: str = 'ca = "root.crt"') -> Any:
         """The doctor's finding on a server that accepts only TLS, and whose certificate these commands create."""

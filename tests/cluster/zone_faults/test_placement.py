@@ -11,6 +11,7 @@ import urllib.parse
 import urllib.request
 from typing import Any
 
+import pytest
 from harness import ZONES, Cluster, Gateway, Machine, Postgres, VolumeServer, eventually, http_get, serve_http, stop, zone_tables
 
 HOSTS = dict(zip(ZONES, ["127.0.0.1", "127.0.0.2", "127.0.0.3"], strict=True))
@@ -101,6 +102,7 @@ class Database:
         self.wait_for_standbys()
 
 
+@pytest.mark.extended
 class Placement(Machine):
     def start(self, databases: int = 1) -> None:
         self.sites = [Site(self, zone) for zone in ZONES]

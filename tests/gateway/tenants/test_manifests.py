@@ -298,6 +298,7 @@ class Manifests(Changing):
         assert self.s3.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"] == [tagged]
         assert self.s3.get_bucket_cors(Bucket="photos")["CORSRules"] == [rule]
 
+    @pytest.mark.extended
     def test_files_are_checked_without_a_store(self) -> None:
         def check(name: str, content: bytes) -> subprocess.CompletedProcess[str]:
             (self.directory / name).write_bytes(content)

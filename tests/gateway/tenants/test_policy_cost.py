@@ -6,6 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import pytest
 from botocore.exceptions import ClientError
 from gateway.tenants.costly_policies import (
     BUDGET_MIB,
@@ -72,6 +73,7 @@ class Work(Provider):
         owner.s3.delete_bucket_policy(Bucket="data")
 
 
+@pytest.mark.extended
 class Memory(Provider):
     def test_policies_of_many_buckets(self) -> None:
         self.serve(SERVE)
@@ -96,6 +98,7 @@ class Memory(Provider):
 
 
 class Denials(Provider):
+    @pytest.mark.extended
     def test_a_tenants_own_denials_count(self) -> None:
         self.embedded()
         owner, other = manager(self.gateway, "acme"), manager(self.gateway, "other")

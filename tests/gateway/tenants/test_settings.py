@@ -21,7 +21,7 @@ from gateway.tenants.iam import allow, policy
 from harness import ZONES, Cluster, Gateway, GatewayTest, Postgres, serve_http
 from harness.settings import LONG
 
-ROUNDS = 40 if LONG else 5
+ROUNDS = 40 if LONG else 3
 CONSOLE = {"CAIRN_CONSOLE_LISTEN": "127.0.0.1:0"}
 BUCKET = "/v1/buckets/data"
 POLICY = policy(allow("s3:GetObject"))

@@ -31,6 +31,15 @@ pub const STORE_TOOLS: &[&Tool] = &[&BOTO3, &FAKETIME, &POSTGRESQL, &SEAWEEDFS];
 /// How long a server may take to reach a state, in seconds.
 const WAIT_SECONDS_MAX: u64 = 60;
 
+/// How much is done with a released store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    /// It is read back, finalized and audited.
+    Read,
+    /// Its tests also run, and change it.
+    Use,
+}
+
 /// The files that hold one released store.
 struct Fixture {
     /// The release that wrote it.
@@ -48,6 +57,13 @@ impl Fixture {
         let stem = workspace.root().join("tests/fixtures").join(release.fixture).join(mode.name());
         let usage = (release.format >= 3).then(|| stem.with_extension("usage.json"));
         Self { release, mode, archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json"), usage }
+    }
+
+    /// Both modes share the encodings of their records, so the releases between the first and the latest take turns.
+    fn default_depth(&self) -> Depth {
+        let number = self.release.with_earlier().len();
+        let has_turn = self.mode == Mode::ALL[number % 2];
+        if has_turn || number == 1 || number == upgrade::RELEASES.len() { Depth::Use } else { Depth::Read }
     }
 
     fn has_remotes(&self) -> bool {
@@ -96,7 +112,20 @@ impl Fixture {
 
 /// Opens the stores of every release in both deployment modes with the current binary.
 pub fn stores(context: &mut Context<'_>) -> anyhow::Result<()> {
-    upgrade::chosen_releases()?.into_iter().try_for_each(|release| check_each_mode(context, release, check_store))
+    check_stores(context, Fixture::default_depth)
+}
+
+/// Like [`stores`], and runs the tests of every store.
+pub fn stores_in_full(context: &mut Context<'_>) -> anyhow::Result<()> {
+    check_stores(context, |_| Depth::Use)
+}
+
+fn check_stores(context: &mut Context<'_>, depth_of: fn(&Fixture) -> Depth) -> anyhow::Result<()> {
+    upgrade::chosen_releases()?.into_iter().try_for_each(|release| {
+        check_each_mode(context, release, |checks, fixture, _, directory| {
+            check_store(checks, fixture, depth_of(fixture), directory)
+        })
+    })
 }
 
 /// Runs `check` on a release's fixture of each deployment mode. The store's directory is kept only if the check fails.
@@ -122,8 +151,9 @@ fn check_each_mode(
     Ok(())
 }
 
-fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: &Path) -> anyhow::Result<()> {
+fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, depth: Depth, directory: &Path) -> anyhow::Result<()> {
     let binary = checks.context.cairn();
+    let mode = fixture.mode;
     let mut store = checks.run("the archive unpacks", |context| Store::unpack(context, mode, &fixture.archive, directory))?;
     if fixture.needs_admin_tokens() {
         store.accept_admin_tokens()?;
@@ -136,25 +166,37 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
         context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))
     })?;
     checks.run("a full audit is clean", |_| gateway.audit(fixture))?;
-    checks.use_store(&gateway)?;
+    if depth == Depth::Use {
+        checks.use_store(&gateway)?;
+    }
     checks.run("the store has the format of the previous release", |_| {
         let status = gateway.admin("upgrade status")?;
         ensure!(status["format"] == upgrade::PREVIOUS.format && status["canRollBack"] == true, "{status}");
         Ok(())
     })?;
-    let gateway = checks.run("old and new data survive finalizing the upgrade and a restart", |context| {
-        if fixture.has_remotes() {
-            context.run(&mut gateway.script(context, "remotes.py"))?;
-            store.deliver_changes();
+    let gateway = match depth {
+        Depth::Read => checks.run("the store opens after finalizing the upgrade", |context| {
+            gateway.finalize_upgrade()?;
+            gateway.stop()?;
+            store.serve(context, &binary)
+        })?,
+        Depth::Use => {
+            let gateway = checks.run("old and new data survive finalizing the upgrade and a restart", |context| {
+                if fixture.has_remotes() {
+                    context.run(&mut gateway.script(context, "remotes.py"))?;
+                    store.deliver_changes();
+                }
+                context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
+                gateway.finalize_upgrade()?;
+                gateway.stop()?;
+                let gateway = store.serve(context, &binary)?;
+                context.run(gateway.script(context, "snapshot.py").args(["verify", "changed.json"]))?;
+                Ok(gateway)
+            })?;
+            checks.run_tests(&gateway, &fixture.tests().iter().map(String::as_str).collect::<Vec<_>>())?;
+            gateway
         }
-        context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
-        gateway.finalize_upgrade()?;
-        gateway.stop()?;
-        let gateway = store.serve(context, &binary)?;
-        context.run(gateway.script(context, "snapshot.py").args(["verify", "changed.json"]))?;
-        Ok(gateway)
-    })?;
-    checks.run_tests(&gateway, &fixture.tests().iter().map(String::as_str).collect::<Vec<_>>())?;
+    };
     checks.run("a full audit of the finalized store is clean", |_| {
         gateway.audit(fixture)?;
         gateway.stop()

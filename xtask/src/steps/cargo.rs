@@ -106,10 +106,10 @@ pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<()> {
     libtest::run(context, command.args(["--", "--show-output"]))
 }
 
-/// Disables each class of sync in the simulation.
-pub fn sync_mutations(context: &mut Context<'_>) -> anyhow::Result<()> {
+/// Disables each class of sync, and rules of the protocol, in the simulation.
+pub fn mutations(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = simulator(context)?;
-    Ignored::of(context, &["sync-mutations"])?.run(context, &mut command, 1)
+    Ignored::of(context, &["mutations"])?.run(context, &mut command, 1)
 }
 
 /// Runs the large searches of the failover model, one at a time to limit the memory.

@@ -13,13 +13,12 @@ use super::Context;
 use crate::provision::{self, Tool, recipes};
 use crate::style::sources::{SourceFile, Sources};
 
-/// The linters, and the runtimes that they need.
+/// The linters of [`run`].
 pub const TOOLS: &[&Tool] = &[
     &provision::RUFF,
     &provision::MYPY,
     &provision::ESLINT,
     &provision::TYPESCRIPT,
-    &provision::GO,
     &provision::SHELLCHECK,
     &provision::ACTIONLINT,
 ];
@@ -43,15 +42,27 @@ const LINTERS: &[Linter] = &[
     Linter { name: "mypy", applies_to: |file| is_python(file) && !is_python_test(&file.path), commands: mypy },
     Linter { name: "eslint", applies_to: is_javascript, commands: eslint },
     Linter { name: "tsc", applies_to: |file| is_javascript(file) && file.path.starts_with("crates/"), commands: tsc },
-    Linter { name: "go vet", applies_to: |file| file.is("go"), commands: go_vet },
     Linter { name: "shellcheck", applies_to: is_shell, commands: shellcheck },
     Linter { name: "actionlint", applies_to: |file| file.path.starts_with(".github/workflows/"), commands: actionlint },
 ];
 
-/// Runs each linter that has files, and records it as one test.
+/// It has its own suite, because it first compiles Go's standard library and the dependencies of each package.
+const GO_VET: Linter = Linter { name: "go vet", applies_to: |file| file.is("go"), commands: go_vet };
+
+/// Checks the files in all languages but Go.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
+    run_each(context, LINTERS)
+}
+
+/// Checks the Go files.
+pub fn go(context: &mut Context<'_>) -> anyhow::Result<()> {
+    run_each(context, &[GO_VET])
+}
+
+/// Runs each linter that has files, and records it as one test.
+fn run_each(context: &mut Context<'_>, linters: &[Linter]) -> anyhow::Result<()> {
     let sources = Sources::read(context.workspace.root())?;
-    for linter in LINTERS {
+    for linter in linters {
         let files = linter.files(&sources);
         if !files.is_empty() {
             context.check(&format!("{} accepts {} files", linter.name, files.len()), |context| {

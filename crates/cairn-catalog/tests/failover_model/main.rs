@@ -34,6 +34,9 @@ macro_rules! incident {
     };
 }
 
+const COMPARED_RIVAL_WINS: Condition = incident!(Incident::Loss(Cause::RivalWon(Rival { was_compared: true, .. })));
+const ANCESTOR_RESUMES: Condition = incident!(Incident::Loss(Cause::ResumedPrimary(Rival { branch: Branch::Ancestor, .. })));
+
 /// Verifies the scenario first, so that only the missing rule can cause the counterexample.
 fn assert_needed(rule: Rule, scenario: Scenario) {
     scenario.clone().verify();
@@ -84,6 +87,12 @@ mod safety {
     #[test]
     fn cloudnativepg_with_two_elections() {
         cloudnativepg(&[Failover, Repair]).elections(2).vacuum().verify();
+    }
+
+    #[test]
+    fn p11_protects_two_elections_without_the_gate() {
+        cloudnativepg(&[Failover]).elections(2).vacuum().without(&[Rule::Gate]).rule_out(COMPARED_RIVAL_WINS);
+        patroni(&[Failover]).elections(2).without(&[Rule::Gate]).rule_out(ANCESTOR_RESUMES);
     }
 
     #[test]
@@ -186,21 +195,22 @@ mod without {
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn p11_leaving_the_fork() {
         assert_needed(Rule::LeaveFork, cloudnativepg(&[Failover]).elections(2).vacuum());
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn p11_overtaking() {
-        let incident: Condition = incident!(Incident::Loss(Cause::RivalWon(Rival { was_compared: true, .. })));
-        assert_backs_up_gate(Rule::Overtake, cloudnativepg(&[Failover]).elections(2).vacuum(), incident);
+        assert_backs_up_gate(Rule::Overtake, cloudnativepg(&[Failover]).elections(2).vacuum(), COMPARED_RIVAL_WINS);
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn p11_the_published_timeline() {
-        let incident: Condition = incident!(Incident::Loss(Cause::ResumedPrimary(Rival { branch: Branch::Ancestor, .. })));
-        assert_backs_up_gate(Rule::CheckTimeline, patroni(&[Failover]).elections(2), incident);
-        assert_backs_up_gate(Rule::AwaitHistory, patroni(&[Failover]).elections(2), incident);
+        assert_backs_up_gate(Rule::CheckTimeline, patroni(&[Failover]).elections(2), ANCESTOR_RESUMES);
+        assert_backs_up_gate(Rule::AwaitHistory, patroni(&[Failover]).elections(2), ANCESTOR_RESUMES);
     }
 
     #[test]

@@ -325,6 +325,14 @@ async fn conforms_on_the_simulated_disk() {
     catalog_conformance::run_all(&make).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn keeps_an_object_of_the_most_parts_that_s3_allows() {
+    let subject = OnLog::simulated(1).await;
+    subject.catalog().migrate_format().await.expect("the oldest supported format");
+    catalog_conformance::uploads::keeps_an_object_of_parts(&World::new(&subject).await, 10_000).await;
+    subject.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conforms_on_real_files() {
     let make = || async { Box::new(OnLog::real().await) as Box<dyn Subject> }.boxed();

@@ -240,6 +240,7 @@ fn in_folders(folders: usize, keys: usize) -> impl Iterator<Item = String> {
 
 /// Ten common prefixes of ten thousand keys each are ten entries and cost ten seeks.
 #[tokio::test(start_paused = true)]
+#[ignore = "suite: catalog-costs"]
 async fn a_folder_costs_one_seek_however_much_is_in_it() {
     let mut filled = Filled::new().await;
     filled.put(in_folders(10, 10_000).chain(["top".to_owned()]));
@@ -265,6 +266,7 @@ async fn a_folder_costs_one_seek_however_much_is_in_it() {
 
 /// Prefixes nested as deep as the key length allows. Each level has one key, a prefix with 200 keys, and the next level.
 #[tokio::test(start_paused = true)]
+#[ignore = "suite: catalog-costs"]
 async fn a_deep_prefix_costs_what_the_root_does() {
     let mut filled = Filled::new().await;
     let prefixes = || (0..=500).map(|depth| "d/".repeat(depth));
@@ -282,6 +284,7 @@ async fn a_deep_prefix_costs_what_the_root_does() {
 
 /// A page's cost does not depend on its position, the surrounding rows, or how much was deleted.
 #[tokio::test(start_paused = true)]
+#[ignore = "suite: catalog-costs"]
 async fn a_page_costs_what_it_shows() {
     let mut filled = Filled::new().await;
     // 100,000 rows of deleted keys precede all live keys.
@@ -357,6 +360,7 @@ async fn unusual_listings_are_correct_and_cheap() {
 
 /// A request for one object costs the same in any bucket size, and deleting a thousand costs at most a thousand times that.
 #[tokio::test(start_paused = true)]
+#[ignore = "suite: catalog-costs"]
 async fn one_object_costs_the_same_however_many_there_are() {
     let mut costs = Vec::new();
     for objects in [3_000, 60_000] {
@@ -389,6 +393,7 @@ async fn one_object_costs_the_same_however_many_there_are() {
 
 /// A hundred thousand versions under a delete marker or a current version do not slow down listings or operations on the key.
 #[tokio::test(start_paused = true)]
+#[ignore = "suite: catalog-costs"]
 async fn a_key_costs_the_same_however_many_versions_it_has() {
     let mut costs = Vec::new();
     for versions in [2, 100_000] {
@@ -466,6 +471,7 @@ async fn the_reaper_uses_the_gap_cache() {
 /// On disk a deletion leaves a tombstone and the row that it hides, and a listing visits both. Few of them remain after a hundred
 /// thousand deletions.
 #[tokio::test(start_paused = true)]
+#[ignore = "suite: catalog-costs"]
 async fn listings_do_not_scan_deleted_rows() {
     let directory = tempfile::tempdir().expect("a directory");
     let engine = LsmTreeEngine::new(LsmTreeOptions { deletions_max: 1_000, tombstones_min: 2_000, ..LsmTreeOptions::default() });

@@ -49,7 +49,7 @@ const EXPLAIN_OPTIONS: &str = "-c session_preload_libraries=auto_explain -c auto
 
 /// From 20,000 rows on, a sequential scan costs more than a seek.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "suite: postgres"]
+#[ignore = "suite: catalog-costs"]
 async fn seeks_in_large_tables() {
     for rows in cairn_testkit::seeds::size(vec![20_000], vec![20_000, 1_000_000]) {
         seeks(rows).await;

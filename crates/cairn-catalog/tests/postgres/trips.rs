@@ -64,7 +64,7 @@ impl Trips {
 
 /// Catches regressions that read rows one by one or leave the fast path.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "suite: postgres"]
+#[ignore = "suite: catalog-costs"]
 async fn operations_stay_within_their_round_trips() {
     let server = server();
     let settings = server.migrated("trips").await;

@@ -386,7 +386,7 @@ impl Run {
 }
 
 proptest! {
-    #![proptest_config(cairn_testkit::seeds::cases(200))]
+    #![proptest_config(cairn_testkit::seeds::cases(cairn_testkit::seeds::size(100, 200)))]
 
     #[test]
     fn the_store_agrees_with_the_model(steps in prop::collection::vec(step(), 1..60)) {

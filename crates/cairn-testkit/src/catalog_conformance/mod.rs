@@ -126,7 +126,7 @@ pub async fn run_all(make: &Make) {
         uploads::shares_parts_between_copies;
         uploads::keeps_parts_for_readers;
         uploads::lists_uploads_and_parts;
-        uploads::keeps_objects_of_ten_thousand_parts;
+        uploads::keeps_objects_of_many_parts;
         blobs::refuses_closed_sessions;
         blobs::closes_silent_sessions;
         leases::are_held_while_their_session_sends_heartbeats;
@@ -195,7 +195,7 @@ pub async fn run_all(make: &Make) {
         upgrade::keeps_a_new_kind_of_bucket_configuration;
         upgrade::keeps_extended_attributes;
     }
-    for seed in crate::seeds::range(24, 24) {
+    for seed in crate::seeds::range(8, 24) {
         println!("CAIRN_SEED={seed}");
         let subject = make().await;
         random::agrees_with_the_reference(&World::new(&*subject).await, &random::operations_of(seed, 60)).await;

@@ -320,15 +320,19 @@ pub async fn shares_parts_between_copies(world: &World<'_>) {
     assert_eq!(world.references(id).await, None);
 }
 
-/// An object with the maximum number of parts, 120 GiB that are not really stored, can be written, read, copied and deleted like
-/// any other.
-pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
-    const PARTS: u32 = 10_000;
+/// By default, the parts fill more than two rounds of the reaper.
+pub async fn keeps_objects_of_many_parts(world: &World<'_>) {
+    keeps_an_object_of_parts(world, crate::seeds::size(2_100, 10_000)).await;
+}
+
+/// An object with this many parts, whose 12 MiB each are not really stored, can be written, read, copied and deleted like any
+/// other.
+pub async fn keeps_an_object_of_parts(world: &World<'_>, part_count: u32) {
     const CHUNKS: [u32; 3] = [4 << 20; 3];
     const PART_LENGTH: u64 = 3 * (4 << 20);
     let upload = create(world, "large").await;
     let last_blob = std::sync::Mutex::new(None);
-    let putting = futures::stream::iter(1..=PARTS).map(|part_number| {
+    let putting = futures::stream::iter(1..=part_count).map(|part_number| {
         let blob = world.blob(&CHUNKS, &[0, 1, 2]);
         *last_blob.lock().unwrap() = Some(blob.id);
         let part = put_part(world, &upload, part_number, NewContent::Blobs(vec![blob]));
@@ -336,15 +340,20 @@ pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
     });
     let parts: Vec<ListedPart> = putting.buffered(64).collect().await;
     let last_blob = last_blob.into_inner().unwrap().unwrap();
-    let page = world.catalog.list_parts(ListParts { upload: upload.clone(), after: PARTS - 3, limit: 1000 }).await.unwrap();
+    let page = world.catalog.list_parts(ListParts { upload: upload.clone(), after: part_count - 3, limit: 1000 }).await.unwrap();
     assert_eq!((page.entries.len(), page.is_truncated), (3, false));
 
     let written = complete(world, &upload, &parts, 1).await.unwrap();
-    assert_eq!(written.length, u64::from(PARTS) * PART_LENGTH);
-    let request =
-        GetVersion { bucket: world.bucket, key: key("large"), version_id: None, part_number: Some(PARTS), with_content: false };
+    assert_eq!(written.length, u64::from(part_count) * PART_LENGTH);
+    let request = GetVersion {
+        bucket: world.bucket,
+        key: key("large"),
+        version_id: None,
+        part_number: Some(part_count),
+        with_content: false,
+    };
     let part = world.catalog.get_version(request).await.unwrap().part.unwrap();
-    assert_eq!((part.part_count, part.span.length), (PARTS, PART_LENGTH));
+    assert_eq!((part.part_count, part.span.length), (part_count, PART_LENGTH));
     assert_eq!(part.span.offset, written.length - PART_LENGTH);
 
     let copy = CopyVersion {
@@ -367,7 +376,7 @@ pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
     };
     let from = ManifestPosition::Offset(written.length - 1, 0);
     let page = world.catalog.manifest_parts(ManifestParts { manifest, from, limit: 10, with_content: true }).await.unwrap();
-    assert_eq!(page.parts.iter().map(|part| part.span.number).collect::<Vec<_>>(), [PARTS]);
+    assert_eq!(page.parts.iter().map(|part| part.span.number).collect::<Vec<_>>(), [part_count]);
     assert_eq!(page.blobs.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [last_blob]);
     forget("copy").await;
     assert_eq!(world.references(last_blob).await, None);

@@ -93,6 +93,7 @@ fn zones_of_a_started_copy_do_not_replace_the_store() {
 
 /// These seeds restore one zone while the store is stopped. A refused start loses nothing, so it does not count.
 #[test]
+#[ignore = "suite: mutations"]
 fn without_l12_a_seed_fails() {
     disable_rule(Some(Rule::L12));
     let failure = (0..60).step_by(3).find_map(|seed| run(seed).err().filter(|reason| !reason.contains("did not start")));

@@ -389,6 +389,7 @@ fn lifecycle_deletes_only_what_is_due_and_in_the_end_everything() {
 
 /// E1: the simulation notices a commit that trusts its scan.
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_check_at_commit_a_seed_fails() {
     disable_rule(Some(Rule::E1));
     let violation = (0..10).find_map(|seed| run(seed, 365).err());

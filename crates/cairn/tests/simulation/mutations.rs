@@ -52,64 +52,76 @@ fn assert_detected(what: &str, ignored: impl Fn(&Path, &[&str]) -> bool + Send +
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_log_a_seed_fails() {
     assert_detected("the sync of the log's files", |path, _| parent_name(path).starts_with("log-"));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_logs_names_a_seed_fails() {
     assert_detected("the sync of the log's directory", |path, _| file_name(path).starts_with("log-"));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_segments_a_seed_fails() {
     assert_detected("the sync of segments", |path, _| file_name(path).starts_with("segment-"));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_segments_names_a_seed_fails() {
     assert_detected("the sync of the segments' directory", |path, _| file_name(path) == "segments");
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_identity_a_seed_fails() {
     assert_detected("the sync of the identity", |path, _| file_name(path) == "identity.new");
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_identitys_name_a_seed_fails() {
     assert_detected("the sync of the identity's name", |path, names| is_zone(path) && names.contains(&"identity"));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_key_shares_a_seed_fails() {
     assert_detected("the sync of key shares", |path, _| file_name(path).starts_with("key-share-"));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_key_shares_names_a_seed_fails() {
     let is_share = |name: &&str| name.starts_with("key-share-");
     assert_detected("the sync of key shares' names", move |path, names| is_zone(path) && names.iter().any(is_share));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_name_of_a_log_a_seed_fails() {
     let is_log = |name: &&str| name.starts_with("log-");
     assert_detected("the sync of a log's own name", move |path, names| is_zone(path) && names.iter().any(is_log));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_name_of_a_checkpoint_a_seed_fails() {
     let is_checkpoint = |name: &&str| name.starts_with("checkpoint-");
     assert_detected("the sync of a checkpoint's own name", move |path, names| is_zone(path) && names.iter().any(is_checkpoint));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_the_name_of_the_segments_a_seed_fails() {
     assert_detected("the sync of the segments' own name", |path, names| is_zone(path) && names.contains(&"segments"));
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_the_sync_of_a_zones_own_name_a_seed_fails() {
     assert_detected("the sync of a zone's own name", |path, _| path == Path::new("/data") || path == Path::new("/"));
 }
@@ -139,7 +151,7 @@ fn classify_sync(path: &Path, names: &[&str]) -> String {
 
 /// Disables each class of sync that a few seeds encounter. Undetected classes are printed for review.
 #[test]
-#[ignore = "suite: sync-mutations"]
+#[ignore = "suite: mutations"]
 fn each_class_of_sync_is_disabled_in_turn() {
     let met: Arc<Mutex<BTreeMap<String, u64>>> = Arc::default();
     for seed in 0..12 {

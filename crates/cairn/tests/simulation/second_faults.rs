@@ -166,44 +166,52 @@ fn assert_needed(rule: Rule, schedule: &Schedule, symptoms: &[&str]) {
 
 /// B2 keeps the data readable without this rule, but a bad sector then costs a rebuild of the whole zone.
 #[test]
+#[ignore = "suite: mutations"]
 fn without_l7_for_chunks_a_seed_fails() {
     let schedule = pairs::schedule(Stored::Shards, &[&[(ZeroedHeader, 0), (ZeroedHeader, 1)]]);
     assert_needed(Rule::L7Chunks, &schedule, &["was retired although"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b2_a_seed_fails() {
     assert_needed(Rule::B2, &pairs::without_recovery(), &["until every object with enough copies is readable"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b13_a_seed_fails() {
     let schedule = pairs::schedule(Stored::Shards, &[&[(Diverged, 0), (Diverged, 1)]]);
     assert_needed(Rule::B13, &schedule, &["wrong bytes", "the verdict is healthy", "a needed copy was deleted"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b14_a_seed_fails() {
     assert_needed(Rule::B14, &pairs::last_copies_on_a_full_disk(Stored::Shards), &["a needed copy was deleted"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b14_for_replaced_copies_a_seed_fails() {
     assert_needed(Rule::B14Replaced, &pairs::corrupt_after_a_conversion(), &["a needed copy was deleted"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b14_for_orphans_a_seed_fails() {
     assert_needed(Rule::B14Orphans, &pairs::last_copies_are_orphans(), &["a needed copy was deleted"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b15_a_seed_fails() {
     let schedule = pairs::schedule(Stored::Copies, &[&[(CorruptPayload, 0), (CorruptPayload, 1), (CorruptPayload, 2)]]);
     assert_needed(Rule::B15, &schedule, &["after a restart"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_b16_a_seed_fails() {
     assert_needed(Rule::B16, &pairs::schedule(Stored::Copies, &[&[(MissingSegment, 0)]]), &["the verdict is healthy"]);
 }

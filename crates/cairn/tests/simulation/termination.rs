@@ -466,6 +466,7 @@ fn termination_removes_exactly_what_the_rules_allow() {
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_each_rule_of_termination_a_seed_fails() {
     // Each search starts at a seed that is known to fail.
     for (rule, first, expected) in [

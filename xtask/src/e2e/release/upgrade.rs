@@ -11,7 +11,7 @@ use crate::steps::Context;
 
 /// Names a binary of the previous release, which spares building it.
 pub const PREVIOUS_BINARY: &str = "CAIRN_PREVIOUS_BINARY";
-/// Limits the suite `release-stores` to the release with this version.
+/// Limits the suites `release-stores` and `release-stores-full` to the release with this version.
 const ONLY: &str = "CAIRN_UPGRADE_FROM";
 
 /// A released version of Cairn.

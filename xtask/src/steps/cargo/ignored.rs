@@ -11,8 +11,10 @@ use crate::steps::{Context, libtest};
 
 /// The suites that run their marked tests. A mark with any other name is an error, because its test would never run.
 const SUITES: &[&str] = &[
+    "catalog-costs",
     "container-full",
     "failover-model",
+    "mutations",
     "other-user",
     "patroni",
     "pgbouncer",
@@ -21,7 +23,6 @@ const SUITES: &[&str] = &[
     "seaweedfs",
     "seaweedfs-vacuum",
     "soak-hour",
-    "sync-mutations",
     "zone-benchmark",
 ];
 

@@ -58,7 +58,7 @@ pub fn postgres_18(context: &mut Context<'_>) -> anyhow::Result<()> {
     let copy = std::env::temp_dir().join(format!("cairn-postgresql-18-{}", std::process::id()));
     let installed = programs_of(context, &provision::POSTGRESQL_18).join("..");
     context.run(Command::new("cp").args(["--archive", "--no-target-directory"]).arg(installed).arg(&copy))?;
-    let result = on_postgres(context, &copy.join("bin"), &["postgres", "postgres-collation", "patroni"]);
+    let result = on_postgres(context, &copy.join("bin"), &["postgres", "postgres-collation", "catalog-costs", "patroni"]);
     std::fs::remove_dir_all(copy)?;
     result
 }
@@ -69,8 +69,8 @@ fn programs_of(context: &Context<'_>, postgresql: &Tool) -> PathBuf {
 
 fn on_postgres(context: &mut Context<'_>, programs: &Path, suites: &[&str]) -> anyhow::Result<()> {
     let tools = context.workspace.tools();
-    // One unit test needs PostgreSQL, because it reads the binary's private metrics.
-    let mut command = tests(context, &["--lib", "--test", "postgres", "--test", "migration"])?;
+    // One unit test needs PostgreSQL, because it reads the binary's private metrics. `log` has a part of `catalog-costs`.
+    let mut command = tests(context, &["--lib", "--test", "postgres", "--test", "migration", "--test", "log"])?;
     command
         .env("CAIRN_POSTGRES_PROGRAMS", programs)
         .env("CAIRN_PGBOUNCER_PROGRAM", provision::PGBOUNCER.program(&tools))

@@ -1,8 +1,8 @@
-use super::{LINTERS, Sources};
+use super::{GO_VET, LINTERS, Sources};
 
 fn linters_of(path: &str, text: &str) -> Vec<&'static str> {
     let sources = Sources::of(&[(path, text)]);
-    LINTERS.iter().filter(|linter| linter.files(&sources) == [path]).map(|linter| linter.name).collect()
+    LINTERS.iter().chain([&GO_VET]).filter(|linter| linter.files(&sources) == [path]).map(|linter| linter.name).collect()
 }
 
 #[test]

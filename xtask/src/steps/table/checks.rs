@@ -27,13 +27,26 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "lint",
-        what: "ruff, mypy, eslint, go vet, shellcheck and actionlint accept the files in other languages",
+        what: "ruff, mypy, eslint, shellcheck and actionlint accept the files in other languages",
         needs: lint::TOOLS,
         load: Load::Background,
-        seconds: 134,
-        cpu_seconds: 134,
+        seconds: 50,
+        cpu_seconds: 50,
         needs_build: false,
         run: lint::run,
+        ..SUITE
+    },
+    Step {
+        name: "lint-go",
+        what: "go vet accepts the Go files",
+        tier: Tier::Extended,
+        paths: &["tests/client_tools/bench/minio-go/", "tests/client_tools/sdk/go/", "tests/client_tools/velero/"],
+        needs: &[&provision::GO],
+        load: Load::Background,
+        seconds: 90,
+        cpu_seconds: 90,
+        needs_build: false,
+        run: lint::go,
         ..SUITE
     },
     Step {

@@ -3,6 +3,19 @@
 use crate::steps::{SUITE, Step, Tier};
 use crate::{e2e, image, provision};
 
+/// What the upgrade of a released store depends on.
+const STORE_PATHS: &[&str] = &[
+    "crates/cairn-catalog/src/postgres/schema",
+    "crates/cairn-catalog/src/state/",
+    "crates/cairn-disk/src/zone_directory.rs",
+    "crates/cairn-store/src/upgrade.rs",
+    "crates/cairn-types/src/",
+    "tests/fixtures/format-",
+    "tests/fixtures/release-",
+    "tests/release/",
+    "xtask/src/e2e/release",
+];
+
 pub const STEPS: &[Step] = &[
     Step {
         name: "image",
@@ -54,26 +67,27 @@ pub const STEPS: &[Step] = &[
         name: "release-stores",
         what: "stores written by released binaries open in both deployment modes, and everything reads back",
         needs: e2e::release::STORE_TOOLS,
+        seconds: 480,
+        cpu_seconds: 270,
+        run: e2e::release::stores,
+        ..SUITE
+    },
+    Step {
+        name: "release-stores-full",
+        what: "the records of every released store still take effect in both deployment modes",
+        tier: Tier::Extended,
+        paths: STORE_PATHS,
+        needs: e2e::release::STORE_TOOLS,
         seconds: 570,
         cpu_seconds: 325,
-        run: e2e::release::stores,
+        run: e2e::release::stores_in_full,
         ..SUITE
     },
     Step {
         name: "upgrade-latest",
         what: "an upgraded store can be rolled back to the latest release",
         tier: Tier::Extended,
-        paths: &[
-            "crates/cairn-catalog/src/postgres/schema",
-            "crates/cairn-catalog/src/state/",
-            "crates/cairn-disk/src/zone_directory.rs",
-            "crates/cairn-store/src/upgrade.rs",
-            "crates/cairn-types/src/",
-            "tests/fixtures/format-",
-            "tests/fixtures/release-",
-            "tests/release/",
-            "xtask/src/e2e/release",
-        ],
+        paths: STORE_PATHS,
         needs: e2e::release::STORE_TOOLS,
         // Most of this is the build of the release, which later runs reuse.
         seconds: 1000,

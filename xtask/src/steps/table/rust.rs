@@ -4,6 +4,12 @@ use crate::provision;
 use crate::steps::cargo::{self, servers};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier, fuzz, trials};
 
+const CONTAINER_PATHS: &[&str] = &[
+    "crates/cairn/src/memory",
+    "crates/cairn-catalog/src/embedded",
+    "crates/cairn-replica/src/data_path",
+    "crates/cairn/tests/trials/container.rs",
+];
 const POSTGRES_PATHS: &[&str] = &["crates/cairn-catalog/src/postgres", "crates/cairn-catalog/tests/postgres"];
 const SEAWEEDFS_PATHS: &[&str] =
     &["crates/cairn-zone/src/seaweedfs", "crates/cairn-zone/tests/seaweedfs", "crates/cairn-testkit/src/weed.rs"];
@@ -49,7 +55,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "simulation",
-        what: "the whole store on a simulated machine: acknowledged writes survive faults, and every fsync is needed",
+        what: "the whole store on a simulated machine: acknowledged writes survive faults",
         needs_build: false,
         load: Load::Background,
         seconds: 41,
@@ -69,14 +75,14 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-types/src/failover.rs",
         ],
         load: Load::Background,
-        seconds: 460,
-        cpu_seconds: 430,
+        seconds: 500,
+        cpu_seconds: 470,
         run: cargo::failover_model,
         ..SUITE
     },
     Step {
-        name: "sync-mutations",
-        what: "the simulation notices when a class of fsync is disabled, and lists the classes that it does not notice",
+        name: "mutations",
+        what: "the simulation notices when a rule or an fsync is disabled, and lists the fsyncs that it does not notice",
         tier: Tier::Extended,
         paths: &[
             "crates/cairn/tests/simulation",
@@ -84,11 +90,14 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-disk/",
             "crates/cairn-zone/src/embedded",
             "crates/cairn-catalog/src/embedded/log",
+            "crates/cairn-mutation/",
+            "crates/cairn-replica/src/",
+            "crates/cairn-store/src/",
         ],
         load: Load::Background,
-        seconds: 120,
-        cpu_seconds: 120,
-        run: cargo::sync_mutations,
+        seconds: 240,
+        cpu_seconds: 240,
+        run: cargo::mutations,
         ..SUITE
     },
     Step {
@@ -160,6 +169,8 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "container",
         what: "uploads, a rebuild and an audit fit into 256 MiB, and an idle store stays small",
+        tier: Tier::Extended,
+        paths: CONTAINER_PATHS,
         seconds: 30,
         cpu_seconds: 20,
         minutes_max: 20,
@@ -170,12 +181,7 @@ pub const STEPS: &[Step] = &[
         name: "container-full",
         what: "100,000 small objects, 64 uploads, a rebuild and an audit fit into 256 MiB",
         tier: Tier::Extended,
-        paths: &[
-            "crates/cairn/src/memory",
-            "crates/cairn-catalog/src/embedded",
-            "crates/cairn-replica/src/data_path",
-            "crates/cairn/tests/trials/container.rs",
-        ],
+        paths: CONTAINER_PATHS,
         seconds: 180,
         cpu_seconds: 200,
         minutes_max: 30,
@@ -275,6 +281,24 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "catalog-costs",
+        what: "the rows, seeks and round trips of a catalog operation do not grow with the size of its bucket",
+        tier: Tier::Extended,
+        paths: &[
+            "crates/cairn-catalog/src/embedded/keyvalue",
+            "crates/cairn-catalog/src/postgres",
+            "crates/cairn-catalog/src/state/",
+            "crates/cairn-catalog/tests/log/listing_cost.rs",
+            "crates/cairn-catalog/tests/postgres",
+        ],
+        needs: &[&provision::POSTGRESQL],
+        seconds: 30,
+        cpu_seconds: 30,
+        minutes_max: 15,
+        run: |context| servers::postgres(context, &provision::POSTGRESQL),
+        ..SUITE
+    },
+    Step {
         name: "postgres-collation",
         what: "keys sort by their bytes in a database with a linguistic collation",
         needs: &[&provision::POSTGRESQL_ICU],
@@ -308,7 +332,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "postgres-18",
-        what: "the postgres and patroni suites on the chart's version of PostgreSQL",
+        what: "the postgres, catalog-costs and patroni suites on the chart's version of PostgreSQL",
         tier: Tier::Extended,
         paths: POSTGRES_PATHS,
         needs: &[&provision::POSTGRESQL_18, &provision::ETCD, &provision::PATRONI],

@@ -24,9 +24,11 @@ const SHARDING_PATHS: &[&str] = &[
     "tests/cluster/sharded/",
     "tests/gateway/tenants/",
     "crates/cairn/src/databases.rs",
+    "crates/cairn-admin-api/src/",
     "crates/cairn-admin-server/src/",
     "crates/cairn-engines/src/clustered/",
     "crates/cairn-store/src/databases",
+    "crates/cairn-store/src/jobs.rs",
     "crates/cairn-store/src/sharding",
 ];
 
@@ -80,7 +82,26 @@ pub const STEPS: &[Step] = &[
         seconds: 390,
         cpu_seconds: 260,
         minutes_max: 20,
-        run: |context| run(context, all(&["cluster/zone_faults"], 8)),
+        run: |context| run(context, unmarked(&["cluster/zone_faults"], 8)),
+        ..SUITE
+    },
+    Step {
+        name: "clustered-reports",
+        what: "servers that share a datacentre or a host are reported, and a refused PostgreSQL certificate is explained",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/cluster/zone_faults/",
+            "crates/cairn-admin-server/src/",
+            "crates/cairn-catalog/src/postgres/",
+            "crates/cairn-engines/src/clustered/",
+            "crates/cairn/src/doctor/",
+        ],
+        needs: CLUSTER,
+        seconds: 80,
+        cpu_seconds: 50,
+        minutes_max: 20,
+        run: |context| run(context, extended(&["cluster/zone_faults"], 3)),
         ..SUITE
     },
     Step {
@@ -198,6 +219,18 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "growth",
         what: "no admin endpoint and no job reads more in a store of ten times the size than it has declared",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/gateway/growth/",
+            "crates/cairn-admin-",
+            "crates/cairn-console/src/",
+            "crates/cairn-maintenance/src/",
+            "crates/cairn-remote/src/",
+            "crates/cairn-replica/src/jobs",
+            "crates/cairn-store/src/",
+            "crates/cairn/src/metrics/",
+        ],
         needs: CLUSTER,
         seconds: 65,
         cpu_seconds: 30,
@@ -350,6 +383,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-catalog/src/state/quota.rs",
             "crates/cairn-store/src/requests",
             "crates/cairn-admin-server/src/",
+            "crates/cairn-policy/src/",
             "crates/cairn-s3/src/auth/mismatch.rs",
             "crates/cairn-s3/src/observe/",
             "crates/cairn-s3/src/operation/",
@@ -377,12 +411,12 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "sharded-extended",
-        what: "the slow tests of a catalog with two databases, such as a drain that continues after a database was added",
+        what: "each endpoint and job does what it declares while one of two catalog databases is down, and drains continue",
         tier: Tier::Extended,
         paths: SHARDING_PATHS,
         needs: CLUSTER,
-        seconds: 300,
-        cpu_seconds: 80,
+        seconds: 400,
+        cpu_seconds: 150,
         minutes_max: 20,
         run: |context| run(context, extended(&["cluster/sharded"], 2)),
         ..SUITE

@@ -141,18 +141,21 @@ mod without {
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn the_timeline_of_received_wal() {
         let scenario = Scenario::patroni(&[SlowReplay]).promotions(2);
         scenario.without(Condition::ReceivedTimeline).find(|_, state| state.has_incomplete_approval());
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn the_approved_timeline() {
         let scenario = Scenario::patroni(&[]).promotions(2);
         scenario.without(Condition::ApprovedTimeline).find(|_, state| state.has_reused_timeline());
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn the_replay_of_the_approved_timeline() {
         let scenario = Scenario::patroni(&[]).promotions(2);
         scenario.without(Condition::ReplayedTimeline).find(|_, state| state.has_incomplete_approval());
@@ -190,6 +193,7 @@ mod without {
     }
 
     #[test]
+    #[ignore = "suite: failover-model"]
     fn the_exclusion_after_an_override() {
         let scenario = Scenario::patroni(&[Override]).promotions(2);
         scenario.without(Condition::Excluded).find(|_, state| state.is_overridden() && state.has_lost_write());

@@ -191,6 +191,7 @@ fn assert_needed(rules: &[Rule], symptoms: &[&str]) {
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn with_the_old_ids_and_checks_a_seed_finds_wrong_bytes() {
     assert_needed(&[Rule::S8, Rule::S9, Rule::P5Origin], &["wrong bytes"]);
 }
@@ -206,11 +207,13 @@ fn with_the_old_ids_and_s9_no_seed_finds_wrong_bytes() {
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_s8_a_seed_finds_a_version_id_with_two_meanings() {
     assert_needed(&[Rule::S8], &["names different bytes"]);
 }
 
 #[test]
+#[ignore = "suite: mutations"]
 fn without_p5_for_copies_a_seed_finds_each_kind_of_deletion() {
     let symptoms = ["a chunk was deleted", "a lifecycle rule", "the trash", "a file copy has changed the backup"];
     assert_needed(&[Rule::P5Origin], &symptoms);
