@@ -14,7 +14,7 @@ image:
   # Image pull Secrets of every pod, as a list of `{name: NAME}`.
   pullSecrets: []
 
-# The Jobs that start a backup or create the SQL functions, with `kubectl exec`.
+# The Job that creates the SQL functions, with `kubectl exec`.
 kubectl:
   # Image with `kubectl` on its path.
   image: registry.k8s.io/kubectl:v1.34.3
@@ -175,6 +175,30 @@ clusters:
   # Whether to set the sysctl `net.ipv4.tcp_slow_start_after_idle=0` in the pods of the gateways and of SeaweedFS. The
   # pods fail unless every kubelet and the namespace allow it. `auto` means false.
   keepTcpWindows: false
+  # Scheduled backup of the whole store to an S3 bucket (docs/operations/kubernetes-backup.md).
+  backup:
+    # Bucket and prefix of the backup, such as `s3://backups/store`. The bucket must exist, and the prefix must be new.
+    # If empty, the chart schedules no backup.
+    destination: ""
+    # URL of the S3 service that has the bucket. Required with `destination` or `clusters.restore.from`. For
+    # virtual-hosted-style requests, write `https://*.HOST`.
+    endpoint: ""
+    # Region of the bucket, if the service needs one other than `us-east-1`.
+    region: ""
+    # Secret with `accessKeyID` and `secretAccessKey`. Required with `endpoint`. A new key needs no restart.
+    credentialsSecret: ""
+    # Secret with `ca.crt`, if a private CA signed the service's certificate.
+    caSecret: ""
+    # When backups start, as a cron schedule of five fields in UTC. An alert fires if the last backup is over two days
+    # old.
+    schedule: "0 2 * * *"
+  # Builds a new release's store from a backup, which it reads with the endpoint and the Secrets of `clusters.backup`.
+  restore:
+    # Bucket and prefix of the backup to restore. It must differ from `clusters.backup.destination`, and has no effect
+    # once the catalog holds a store.
+    from: ""
+    # Generation to restore, as `cairn backup list` numbers it. Defaults to the newest.
+    generation: 0
   # The SeaweedFS clusters that the chart runs.
   seaweedfs:
     # SeaweedFS image. The start script and the probes need the BusyBox tools and curl of the official image. Use

@@ -16,6 +16,12 @@ clusters:
     - {name: geneva, topologyZone: europe-1a}
     - {name: gland, topologyZone: europe-1b, replication: "001"}
     - {name: lucerne, topologyZone: europe-1c}
+  backup:
+    destination: s3://backups/store
+    endpoint: https://offsite.example
+    region: europe-2
+    credentialsSecret: backup-key
+    caSecret: backup-ca
   seaweedfs:
     volumeServers: 2
     storageClass: local

@@ -290,24 +290,13 @@ cannot see the operator, which needs cluster-wide permissions.
   {{- if not (include "cairn.hasDatabase" $) -}}
     {{- fail (printf "%s applies only to the catalog that the chart creates, with mode clusters and no clusters.postgresql.connection" $key) -}}
   {{- end -}}
-  {{- if not (regexMatch `^s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[A-Za-z0-9._=-]+)*$` .destination) -}}
+  {{- if not (include "cairn.isBucketPath" .destination) -}}
     {{- fail (printf "%s.destination: %q is not of the form s3://BUCKET/PATH. A server's URL belongs in %s.endpoint" $key $.Values.clusters.cloudNativePG.backup.destination $key) -}}
   {{- end -}}
   {{- if not .credentialsSecret -}}
     {{- fail (printf "%s.credentialsSecret is required: name a Secret with accessKeyID and secretAccessKey" $key) -}}
   {{- end -}}
-  {{- with .endpoint -}}
-    {{- if not (regexMatch `^https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\])(:[0-9]+)?/?$` .) -}}
-      {{- fail (printf "%s.endpoint: %q is not a URL such as https://s3.example, without a path" $key .) -}}
-    {{- end -}}
-    {{- $name := include "cairn.name" $ -}}
-    {{- $service := printf "%s.%s" $name $.Release.Namespace -}}
-    {{- $own := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") -}}
-    {{- $own = concat $own (include "cairn.s3Hosts" $ | fromJsonArray) -}}
-    {{- if or (has (lower (urlParse .).hostname) $own) (eq (trimSuffix "/" .) (trimSuffix "/" $.Values.s3.endpoint)) -}}
-      {{- fail (printf "%s.endpoint: %s is this store, which cannot serve the backups once its catalog is lost. Use another one" $key .) -}}
-    {{- end -}}
-  {{- end -}}
+  {{- with .endpoint }}{{ include "cairn.checkBackupEndpoint" (dict "root" $ "key" $key "endpoint" .) }}{{ end -}}
   {{- include "cairn.checkSchedule" (dict "key" $key "schedule" .schedule) -}}
   {{- if not (regexMatch "^[1-9][0-9]*[dw]$" (toString .retention)) -}}
     {{- fail (printf "%s.retention: %q is not a number of days or weeks, such as 14d or 4w" $key (toString .retention)) -}}

@@ -1,4 +1,4 @@
-{{- /* Jobs that run one command in another pod of the release, for what only a local user may do. */ -}}
+{{- /* A Job that runs one command in another pod of the release, for what only a local user may do. */ -}}
 
 {{- /* A Job's pod template. Takes `root`, `component`, `restartPolicy`, its service account's `name` and the command's `arguments`. */ -}}
 {{- define "cairn.execPod" -}}

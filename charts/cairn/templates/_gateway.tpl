@@ -65,7 +65,7 @@
 {{- $vault := $root.Values.vault | default dict -}}
 {{- $embeddedKey := and (eq $root.Values.mode "directories") $root.Values.directories.masterKeySecret -}}
 {{- if $embeddedKey }}{{ $_ := set $variables "CAIRN_MASTER_KEY_FILE" "/etc/cairn/master-key/master-key" }}{{ end -}}
-{{- $variables = merge $variables (include "cairn.vaultVariables" $vault | fromYaml) -}}
+{{- $variables = merge $variables (include "cairn.vaultVariables" $vault | fromYaml) (include "cairn.backupVariables" $root | fromYaml) -}}
 {{- $variables = mergeOverwrite $variables $given -}}
 {{- $checksum := include (print $root.Template.BasePath "/configmap.yaml") $root | sha256sum -}}
 {{- $pod := dict "root" $root "component" "gateway" "zone" .zone "usesApi" $usesApi "annotations" (dict "checksum/configuration" $checksum) -}}
@@ -75,6 +75,7 @@
   {{- $_ := set $pod "spread" (list (dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $peers)) -}}
 {{- end -}}
 {{- $backup := include "cairn.storeBackup" $root | fromYaml -}}
+{{- $clusteredBackup := include "cairn.clusteredBackup" $root | fromYaml -}}
 {{- $restore := $root.Values.directories.restore | default dict -}}
 {{- with $restore.to }}{{ $_ := set $pod "labels" (dict "cairn/directory" .) }}{{ end -}}
 {{- with .root.Values -}}
@@ -151,8 +152,8 @@ spec:
         {{- if .metrics.enabled }}
         - {name: metrics, containerPort: 9100}
         {{- end }}
-      # At startup a gateway may replay its log or wait for a PostgreSQL primary. /healthz does not depend on the catalog
-      # or the zones, so a failover never restarts a gateway. The timeouts are long, because a busy gateway that leaves the
+      # At startup a gateway may replay its log, restore a backup or wait for a PostgreSQL primary. /healthz does not depend on the
+      # catalog or the zones, so none of that restarts a gateway. The timeouts are long, because a busy gateway that leaves the
       # Service overloads the others. They delay no reaction to a lost node, whose kubelet is lost too, or to a status of 503.
       startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, timeoutSeconds: 10, failureThreshold: {{ add 300 (div $wait 2) }}}
       livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
@@ -191,6 +192,9 @@ spec:
         {{- end }}
         {{- else }}
         - {name: master-key, mountPath: /etc/cairn/master-key, readOnly: true}
+        {{- if $clusteredBackup.credentialsSecret }}
+        - {name: backup-credentials, mountPath: /etc/cairn/backup, readOnly: true}
+        {{- end }}
         {{- range include "cairn.tlsZones" $root | fromJsonArray }}
         - {name: zone-{{ .name }}, mountPath: /etc/cairn/zones/{{ .name }}, readOnly: true}
         {{- end }}
@@ -236,6 +240,9 @@ spec:
     {{- end }}
     {{- with $backup }}
     - {name: backup, persistentVolumeClaim: {claimName: {{ quote .claim }}}}
+    {{- end }}
+    {{- if $clusteredBackup.credentialsSecret }}
+    {{- include "cairn.backupCredentialsVolume" $clusteredBackup | nindent 4 }}
     {{- end }}
     {{- if $restore.to }}
     # The administrator deletes this Secret after the restore.

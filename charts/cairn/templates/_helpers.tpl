@@ -94,6 +94,25 @@ missing, and their defaults are repeated in the templates.
 {{- end -}}
 {{- end }}
 
+{{- /* Whether an address has the form s3://BUCKET or s3://BUCKET/PATH. */ -}}
+{{- define "cairn.isBucketPath" -}}
+{{- if regexMatch `^s3://[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[A-Za-z0-9._=-]+)*$` . }}yes{{ end -}}
+{{- end }}
+
+{{- /* Refuses an `endpoint` below the value `key` that is not the URL of another S3 service. Also takes `root`. */ -}}
+{{- define "cairn.checkBackupEndpoint" -}}
+{{- if not (regexMatch `^https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\])(:[0-9]+)?/?$` .endpoint) -}}
+  {{- fail (printf "%s.endpoint: %q is not a URL such as https://s3.example, without a path" .key .endpoint) -}}
+{{- end -}}
+{{- $name := include "cairn.name" .root -}}
+{{- $service := printf "%s.%s" $name .root.Release.Namespace -}}
+{{- $own := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") -}}
+{{- $own = concat $own (include "cairn.s3Hosts" .root | fromJsonArray) -}}
+{{- if or (has (lower (urlParse .endpoint).hostname) $own) (eq (trimSuffix "/" .endpoint) (trimSuffix "/" .root.Values.s3.endpoint)) -}}
+  {{- fail (printf "%s.endpoint: %s is this store, which cannot serve the backups once its catalog is lost. Use another one" .key .endpoint) -}}
+{{- end -}}
+{{- end }}
+
 {{- /* Converts the `duration` (such as 1m30s) to whole seconds, rounded up. A bare number is in the given `unit`. */ -}}
 {{- define "cairn.seconds" -}}
 {{- $units := dict "ms" 1 "s" 1000 "m" 60000 "min" 60000 "h" 3600000 "d" 86400000 -}}

@@ -14,7 +14,7 @@ container without a limit gets the LimitRange's default, and a request above the
   {{- $_ := set $containers "clusters.cloudNativePG.resources" (include "cairn.databaseSpec" . | fromYaml).resources -}}
   {{- with include "cairn.backup" . | fromYaml }}{{ if .destination }}{{ $_ := set $containers "clusters.cloudNativePG.backup.resources" .resources }}{{ end }}{{ end -}}
 {{- end -}}
-{{- if and $ranges (or (include "cairn.installsFunctions" .) (include "cairn.storeBackup" .)) -}}
+{{- if and $ranges (include "cairn.installsFunctions" .) -}}
   {{- $_ := set $containers "kubectl.resources" (include "cairn.execResources" . | fromYaml) -}}
 {{- end -}}
 {{- range $range := $ranges -}}

@@ -10,7 +10,7 @@ anything else is replaced. Helper pods follow the nodes of the pods that they se
 {{- $sections := dict "gateway" $values.gateway "operator" $values.operator "cosi" $values.cosi "seaweedfs" $values.clusters.seaweedfs "catalog" $catalog "backup" ($catalog).backup -}}
 {{- $layers := list $values -}}
 {{- $database := list $catalog ($catalog.spec).affinity -}}
-{{- range get (dict "backup" $database "functions" $database "store-backup" (list $values.gateway) "secrets" (list $values.gateway) "check" (list $values.gateway)) .component | default list | compact -}}
+{{- range get (dict "backup" $database "functions" $database "secrets" (list $values.gateway) "check" (list $values.gateway)) .component | default list | compact -}}
   {{- $layers = append $layers (pick . "nodeSelector" "tolerations") -}}
 {{- end -}}
 {{- $settings := dict "podSecurityContext" dict "securityContext" dict "affinity" dict -}}

@@ -33,12 +33,15 @@ metadata:
   name: {{ include "cairn.name" . }}
   {{- include "cairn.metadata" (dict "root" . "component" "metrics" "labels" .Values.metrics.prometheusRule.labels) | nindent 2 }}
 spec: {{- .Files.Get "files/alerts.yaml" | replace "job=\"cairn\"" $gateways | replace "job=\"cairn-operator\"" $operator | replace "job=\"cairn-cosi\"" $cosi | trim | nindent 2 }}
-  {{- if include "cairn.storeBackup" . }}
+  {{- if (include "cairn.backupVariables" . | fromYaml).CAIRN_BACKUP_DESTINATION }}
     # Only the chart knows that this store should have a backup.
     - name: cairn-backup
       rules:
         - alert: CairnBackupMissing
-          expr: max by (namespace, job) (cairn_backup_last_success_timestamp_seconds{ {{- $gateways -}} }) == 0
+          # The time is absent while the first run is in progress, and that run may never end.
+          expr: >-
+            max by (namespace, job) (cairn_backup_failed{ {{- $gateways -}} })
+            unless max by (namespace, job) (cairn_backup_last_success_timestamp_seconds{ {{- $gateways -}} }) > 0
           for: 1h
           labels: {severity: warning}
           annotations: {summary: "The backup is turned on, but none has been completed."}

@@ -21,11 +21,11 @@ from node import Node
 
 def build_images(arguments: argparse.Namespace) -> None:
     images.toolbox()
-    images.kubectl()
     images.cairn(setting("BINARY"), "current")
     if arguments.previous:
         images.cairn(arguments.previous, "previous")
     if arguments.nodes > 1:
+        images.kubectl()
         images.seaweedfs()
         images.cloudnativepg()
         images.cosi()

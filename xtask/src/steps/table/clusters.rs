@@ -353,6 +353,15 @@ pub const STEPS: &[Step] = &[
         ..NODES
     },
     Step {
+        name: "pods-store-backup",
+        what: "a store on three Kubernetes nodes is backed up to a bucket, destroyed, and restored by a new release",
+        tier: Tier::Release,
+        seconds: 600,
+        cpu_seconds: 700,
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_store_backup_clusters.py"),
+        ..NODES
+    },
+    Step {
         name: "pods-recovery",
         what: "on Kubernetes, the documented commands recover from a failed disk, a lost datacentre and a lost catalog",
         tier: Tier::Release,
