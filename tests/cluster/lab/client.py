@@ -1,7 +1,8 @@
 """A client of a store in three datacentres that keeps a journal of what it was told, and judges by it.
 
     client.py load JOURNAL SECONDS     writes, reads, overwrites and deletes through the one address, with boto3 as it comes
-    client.py judge JOURNAL            reads everything again: what was acknowledged must be there, and nothing else
+    client.py judge JOURNAL [SINCE]    reads everything again: what was acknowledged must be there, and nothing else;
+                                       with SINCE, a key may hold whatever it has held since that Unix time, as in a backup
     client.py race ROUNDS URL...       writers at each of these gateways make the same key under If-None-Match: one wins, every time
     client.py watch ID SECRET FILE URL...
                                        uses this key at each gateway until all refuse it, and reports when each last accepted it;
@@ -62,7 +63,7 @@ class Writer:
         self.failed = 0
 
     def note(self, key):
-        self.file.write(json.dumps({"key": key, "possible": sorted(self.possible[key], key=str)}) + "\n")
+        self.file.write(json.dumps({"key": key, "possible": sorted(self.possible[key], key=str), "at": time.time()}) + "\n")
         self.file.flush()
 
     def change(self, key, after, request):
@@ -146,13 +147,14 @@ def load(journal, seconds):
     return not wrong and answered
 
 
-def judge(journal):
+def judge(journal, since="inf"):
     possible = {}
     for number in range(THREADS):
         with open(f"{journal}.{number}", encoding="utf-8") as file:
             for line in file:
                 entry = json.loads(line)
-                possible[entry["key"]] = set(entry["possible"])
+                earlier = possible.get(entry["key"], {None}) if entry["at"] >= float(since) else set()
+                possible[entry["key"]] = earlier | set(entry["possible"])
     s3, own, bucket = client(), threading.local(), bucket_of(journal)
 
     def look(key):
@@ -234,5 +236,5 @@ if __name__ == "__main__":
     elif what == "watch":
         held = watch(sys.argv[2:4], sys.argv[4], sys.argv[5:])
     else:
-        held = judge(sys.argv[2]) if what == "judge" else race(int(sys.argv[2]), sys.argv[3:])
+        held = judge(*sys.argv[2:]) if what == "judge" else race(int(sys.argv[2]), sys.argv[3:])
     sys.exit(0 if held else 1)

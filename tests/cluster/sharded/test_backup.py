@@ -1,14 +1,12 @@
 """A clustered store is backed up while it serves, and restored in either mode (S5, S6)."""
 
 import os
-from datetime import UTC, datetime, timedelta
-from typing import Any
 
-from cluster.sharded.store import CATALOG, Store, fill
+from cluster.backup_oracle import Subject, assert_same, create_bucket, create_tenant, seen
+from cluster.sharded.store import CATALOG, Store
 from harness import Gateway, body, client, eventually, status_of
 
 PENDING_BLOBS = "SELECT count(*) FROM cairn.blobs WHERE remaining IS NOT NULL"
-SETTINGS = ["get_bucket_versioning", "get_bucket_tagging", "get_object_lock_configuration"]
 
 
 def backup(store: Store, command: str, status: int, *messages: str) -> None:
@@ -17,37 +15,8 @@ def backup(store: Store, command: str, status: int, *messages: str) -> None:
     assert all(message in result.stdout + result.stderr for message in messages), result.stdout + result.stderr
 
 
-def furnish(s3: Any, bucket: str) -> None:
-    fill(s3, bucket)
-    until = datetime.now(UTC) + timedelta(days=1)
-    s3.put_object(Bucket=bucket, Key="inline", Body=b"", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)
-    s3.delete_object(Bucket=bucket, Key="chunked")
-    s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "owner", "Value": bucket}]})
-    for key in ["multipart", "draft"]:
-        upload = {"Bucket": bucket, "Key": key, "UploadId": s3.create_multipart_upload(Bucket=bucket, Key=key)["UploadId"]}
-        part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=body(key))["ETag"]}
-        if key == "multipart":
-            s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
-
-
-def seen(gateway: Gateway, key: tuple[str, str]) -> dict[str, Any]:
-    """What a client with this key and an administrator see of a tenant."""
-
-    def content(response: dict[str, Any]) -> dict[str, Any]:
-        return {name: value.read() if name == "Body" else value for name, value in response.items() if name != "ResponseMetadata"}
-
-    s3 = client(gateway.endpoint, key=key)
-    # The public URLs start with the gateway's own address.
-    listed = gateway.succeeds("--json bucket list --tenant acme").replace(gateway.endpoint, "")
-    found: dict[str, Any] = {"buckets": content(s3.list_buckets()), "admin": listed}
-    for bucket in (entry["Name"] for entry in found["buckets"]["Buckets"]):
-        for call in ["list_object_versions", "list_multipart_uploads", *SETTINGS]:
-            found[f"{bucket} {call}"] = content(getattr(s3, call)(Bucket=bucket))
-        for version in found[f"{bucket} list_object_versions"]["Versions"]:
-            request = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
-            found[str(request)] = content(s3.get_object(**request, ChecksumMode="ENABLED"))
-        found[f"{bucket} history"] = gateway.admin(f"bucket history {bucket} --tenant acme")["items"]
-    return found
+def subject(gateway: Gateway) -> Subject:
+    return Subject(gateway.endpoint, gateway.machine.directory / gateway.name)
 
 
 def test_a_store_is_restored_on_one_machine_and_after_its_destruction(servers: Store) -> None:
@@ -55,27 +24,24 @@ def test_a_store_is_restored_on_one_machine_and_after_its_destruction(servers: S
     store.environment |= {"CAIRN_GARBAGE_GRACE_PERIOD": "1s"}
     store.serve(databases=1)
     store.wait_until_healthy()
-    key = store.tenant("acme")
-    s3 = client(store.gateway.endpoint, key=key)
-    s3.create_bucket(Bucket="first", ObjectLockEnabledForBucket=True)
-    furnish(s3, "first")
+    keys = create_tenant(subject(store.gateway))
+    create_bucket(subject(store.gateway), keys, "first")
     restore = f"restore backup --master-key-file {store.master_key}"
     backup(store, "--config gateway.toml create backup", 3, "INCOMPLETE")
     store.gateway.succeeds("master-key confirm-backup")
     backup(store, "--config gateway.toml status", 0, "is complete")
     backup(store, f"--data machine {restore}", 0)
     machine = Gateway(store, "machine", "cairn serve --data machine")
-    assert seen(machine, key) == seen(store.gateway, key)
+    assert_same(seen(subject(store.gateway), keys), seen(subject(machine), keys))
     machine.stop()
 
     store.serve(new_buckets=[1])
     store.wait_until_healthy()
-    s3 = client(store.gateway.endpoint, key=key)
-    s3.create_bucket(Bucket="second", ObjectLockEnabledForBucket=True)
-    furnish(s3, "second")
+    create_bucket(subject(store.gateway), keys, "second")
+    s3 = client(store.gateway.endpoint, key=keys["owner"])
     doomed = {"Bucket": "second", "Key": "doomed"}
     doomed["VersionId"] = s3.put_object(**doomed, Body=body("doomed"))["VersionId"]
-    expected = seen(store.gateway, key)
+    expected = seen(subject(store.gateway), keys)
 
     # A FIFO in place of a blob's file blocks the run of another gateway after its snapshots.
     other = store.another_gateway("other", new_buckets=[1])
@@ -109,8 +75,8 @@ def test_a_store_is_restored_on_one_machine_and_after_its_destruction(servers: S
     backup(store, f"--config gateway.toml {restore}", 0, "Restored the store")
     store.serve()
     store.wait_until_healthy()
-    assert seen(store.gateway, key) == expected
-    s3 = client(store.gateway.endpoint, key=key)
+    assert_same(expected, seen(subject(store.gateway), keys))
+    s3 = client(store.gateway.endpoint, key=keys["owner"])
     for number, bucket in enumerate(["first", "second"]):
         assert status_of(s3.put_object, Bucket=bucket, Key="new", Body=body("new")) == 200
         store.review(number)

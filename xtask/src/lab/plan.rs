@@ -152,6 +152,8 @@ pub mod ports {
     pub const PROXY_PROTOCOL: u16 = 9003;
     /// A gateway's `/metrics`, reachable only inside its datacentre.
     pub const METRICS: u16 = 9100;
+    /// The S3 service that keeps backups, in scenarios that start one in the clients' network.
+    pub const BACKUPS: u16 = 9200;
     /// The offset of the ports of a datacentre's second gateway, in scenarios that start one.
     pub const SECOND_GATEWAY: u16 = 10;
     /// The offset of SeaweedFS's gRPC ports.
@@ -161,7 +163,7 @@ pub mod ports {
 
     /// The ports that the proxy forwards between networks.
     pub fn carried() -> Vec<u16> {
-        let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, S3 + SECOND_GATEWAY, ADMIN, PROXY_PROTOCOL];
+        let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, S3 + SECOND_GATEWAY, ADMIN, PROXY_PROTOCOL, BACKUPS];
         let of_seaweedfs = [MASTER, FILER, SEAWEEDFS_S3].into_iter().chain(VOLUME..VOLUME + VOLUME_SERVERS_MAX);
         ports.extend(of_seaweedfs.flat_map(|port| [port, port + GRPC]));
         ports

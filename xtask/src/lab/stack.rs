@@ -108,10 +108,10 @@ pub struct Shape {
     #[arg(skip)]
     #[serde(default)]
     pub skip_index_sync: bool,
-    /// The gateways' `--max-requests`, if it is not the default.
+    /// Additional variables in the gateways' environment.
     #[arg(skip)]
     #[serde(default)]
-    pub requests_max: Option<u32>,
+    pub gateway_variables: Vec<(String, String)>,
 }
 
 fn one() -> u8 {
@@ -130,7 +130,7 @@ impl Default for Shape {
             gateway: gateway::CAIRN.to_owned(),
             gateway_config: None,
             binary: None,
-            requests_max: None,
+            gateway_variables: Vec::new(),
             databases: 1,
             spare_first_database: false,
             gateways_later: false,

@@ -4,6 +4,7 @@
 //! removes it. An audit follows the last one. Durations are reported, and asserted only against bounds that indicate a hang.
 
 mod access;
+mod backup;
 mod capacity;
 mod clients;
 mod continuity;

@@ -49,7 +49,7 @@ pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, zone: Zon
         component.command = shape.gateway.split_whitespace().map(|word| fill(word, &known)).collect::<anyhow::Result<_>>()?;
         ensure!(!component.command.is_empty(), "--gateway is empty; a lab without gateways is --gateway {NONE}");
     }
-    component.environment.extend(shape.requests_max.map(|count| ("CAIRN_MAX_REQUESTS".to_owned(), count.to_string())));
+    component.environment.extend(shape.gateway_variables.iter().cloned());
     if shape.spare_first_database {
         component.environment.push(("CAIRN_POSTGRESQL_NEW_BUCKETS".to_owned(), "false".to_owned()));
     }

@@ -177,7 +177,8 @@ impl Suite<'_, '_> {
 
     /// Runs in a separate lab, whose gateways run fewer requests than there are writers.
     pub fn waiting_writers(&mut self) -> anyhow::Result<()> {
-        let shape = Shape { round_trip_ms: ROUND_TRIP_MS, requests_max: Some(FEW_REQUESTS), ..Shape::default() };
+        let gateway_variables = vec![("CAIRN_MAX_REQUESTS".to_owned(), FEW_REQUESTS.to_string())];
+        let shape = Shape { round_trip_ms: ROUND_TRIP_MS, gateway_variables, ..Shape::default() };
         self.in_new_lab("few", shape, &Programs::of(self.context), |suite| {
             let report = suite.disturb(6 * FEW_REQUESTS, |suite, primary| {
                 // A pause makes the writers wait for longer than a failover does.

@@ -25,9 +25,9 @@ const REST_SECONDS: u64 = 3;
 const SERVICE_SECONDS_MAX: u64 = 60;
 
 /// An embedded store in the clients' network.
-struct EmbeddedStore {
-    data: PathBuf,
-    endpoint: String,
+pub(super) struct EmbeddedStore {
+    pub data: PathBuf,
+    pub endpoint: String,
     running: Running,
 }
 
@@ -37,13 +37,14 @@ impl Suite<'_, '_> {
         self.scratch("moved")
     }
 
-    fn embedded_store(&self, name: &str) -> anyhow::Result<EmbeddedStore> {
+    pub(super) fn embedded_store(&self, name: &str) -> anyhow::Result<EmbeddedStore> {
         let data = self.scratch(name)?;
         let address = format!("{}:{PORT}", Place::Client.address());
         let mut command = self.client(self.context.cairn())?;
         command.args(["serve", "--listen", &address, "--data"]).arg(&data).envs([
             ("CAIRN_ROOT_ACCESS_KEY_ID", stack::ACCESS_KEY_ID),
             ("CAIRN_ROOT_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY),
+            super::backup::ALLOW_SSE_C,
         ]);
         let running = Running::start(&mut command, Streams::to_log(&self.context.log)?)?;
         wait::until("the embedded store is ready", SERVICE_SECONDS_MAX, || {

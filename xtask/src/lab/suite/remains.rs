@@ -12,7 +12,7 @@ use crate::lab::plan::Name;
 use crate::steps::Context;
 
 /// The name prefixes of a run's labs. The run's number follows.
-const KINDS: [&str; 11] = ["few", "flood", "gate", "hosts", "kill", "mixed", "roll", "seed", "six", "stock", "two"];
+const KINDS: [&str; 12] = ["few", "flood", "gate", "hosts", "kill", "mixed", "roll", "saved", "seed", "six", "stock", "two"];
 
 /// Limits on the leftovers listed in an error, and on the length of each command line.
 const LISTED_MAX: usize = 12;

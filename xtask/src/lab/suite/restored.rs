@@ -51,6 +51,20 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
+    /// Ends the review that a restored store must await.
+    pub(super) fn review(&self) -> anyhow::Result<()> {
+        let status = self.administer(Zone::Gland, &["catalog", "status"])?;
+        ensure!(status["mayLack"] == true, "the store awaits no review: {status}");
+        let mut reviewed = vec!["catalog".to_owned(), "reviewed".to_owned(), status["generation"].to_string()];
+        if !status["unattested"].is_null() {
+            reviewed.extend(["--timeline".to_owned(), status["unattested"].to_string()]);
+        }
+        let reviewed: Vec<&str> = reviewed.iter().map(String::as_str).collect();
+        let status = self.administer(Zone::Gland, &reviewed)?;
+        ensure!(status["mayLack"] == false, "{status}");
+        Ok(())
+    }
+
     /// Objects in the backup exist, later ones do not, and new writes do not collide with the later objects' chunks.
     pub fn restored(&mut self) -> anyhow::Result<()> {
         let user = patroni::USER;
@@ -82,15 +96,7 @@ impl Suite<'_, '_> {
             self.put_large(key, byte)?;
             self.is_as_put(key)?;
         }
-        let status = self.administer(Zone::Gland, &["catalog", "status"])?;
-        ensure!(status["mayLack"] == true, "the other gateways do not know: {status}");
-        let mut reviewed = vec!["catalog".to_owned(), "reviewed".to_owned(), status["generation"].to_string()];
-        if !status["unattested"].is_null() {
-            reviewed.extend(["--timeline".to_owned(), status["unattested"].to_string()]);
-        }
-        let reviewed: Vec<&str> = reviewed.iter().map(String::as_str).collect();
-        let status = self.administer(Zone::Gland, &reviewed)?;
-        ensure!(status["mayLack"] == false, "{status}");
+        self.review()?;
         self.audit()?;
         self.is_as_put("before")
     }

@@ -162,6 +162,12 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
         ],
     ),
     (
+        "lab-backup",
+        &[own("destroyed_store", "a backup to MinIO survives a failover under load, and restores in both modes", |suite| {
+            suite.backup_is_restored()
+        })],
+    ),
+    (
         "lab-continuity",
         &[
             shared("primary_killed", "the primary's datacentre is killed, and no request fails", |suite| {
