@@ -14,6 +14,7 @@ mod histories;
 mod objects;
 mod oracle;
 mod pairs;
+mod restores;
 mod rows;
 mod schedule;
 mod shares;

@@ -119,17 +119,31 @@ impl Site {
     }
 
     /// Fails unless the backup verifies, and restores these objects apart from those that it lacks.
-    pub async fn check_restore(&mut self, backup: &Backup, objects: &Objects, lacking: &BTreeSet<usize>) -> Result<(), String> {
-        let mut restored = Self::empty(self.random.random(), Stored::Copies, self.subject);
-        restored.key = self.key.clone();
-        restored.wall = self.wall;
+    async fn check_restore(&mut self, backup: &Backup, objects: &Objects, lacking: &BTreeSet<usize>) -> Result<(), String> {
+        let mut restored = self.restore_target();
         let verified = backup.verify(drop).await.map_err(text)?;
         if !verified.damage.is_empty() || numbers(&verified.lacking) != *lacking {
             return Err(format!("the verification found {:?}, and {:?} missing", verified.damage, numbers(&verified.lacking)));
         }
         let reported = restored.restore(backup).await?;
+        if reported != *lacking {
+            return Err(format!("the restore reports {reported:?} as missing, but the backup lacks {lacking:?}"));
+        }
         restored.boot(End::PowerLoss);
-        let gateway = restored.start(Pace::Stalled).await?;
+        restored.check_restored(objects, lacking).await
+    }
+
+    /// Another machine with empty zones, whose administrator has this store's master key.
+    pub fn restore_target(&mut self) -> Self {
+        let mut target = Self::empty(self.random.random(), Stored::Copies, self.subject);
+        target.key = self.key.clone();
+        target.wall = self.wall;
+        target
+    }
+
+    /// Starts this restored store. Fails unless it serves these objects, apart from those that it lists as lost.
+    pub async fn check_restored(&mut self, objects: &Objects, lacking: &BTreeSet<usize>) -> Result<(), String> {
+        let gateway = self.start(Pace::Stalled).await?;
         let listed = gateway.listed_losses().await?;
         let mut unreadable = BTreeSet::new();
         for (number, object) in objects {
@@ -138,12 +152,10 @@ impl Site {
             }
         }
         gateway.stop().await;
-        if [&reported, &listed, &unreadable] == [lacking; 3] {
+        if [&listed, &unreadable] == [lacking; 2] {
             return Ok(());
         }
-        Err(format!(
-            "{unreadable:?} are unreadable, {listed:?} listed and {reported:?} reported, but the backup lacks {lacking:?}"
-        ))
+        Err(format!("{unreadable:?} are unreadable and {listed:?} listed, but the backup lacks {lacking:?}"))
     }
 
     /// Fills this empty site as `cairn backup restore` does. Returns the objects that it reports as missing.
