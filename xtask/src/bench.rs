@@ -4,6 +4,7 @@
 //! Before each measurement, dirty pages are flushed and the service is idle. Its CPU time is counted until it is idle again,
 //! which includes its deferred work.
 
+mod backup;
 mod balancer;
 mod cases;
 mod catalog;
@@ -55,7 +56,7 @@ pub struct Arguments {
     #[arg(long, exclusive = true)]
     render: bool,
     /// Measure only these operations: put, get, uncached, multipart, list, mixed. The first three take a size, as in put-4k: 4k,
-    /// 64k, 256k, 1m or 10m. --workloads and --write-scaling list their own names.
+    /// 64k, 256k, 1m or 10m. --workloads, --write-scaling and --backup list their own names.
     #[arg(long, value_name = "OPERATION", value_delimiter = ',')]
     only: Vec<String>,
     /// The numbers of concurrent connections to measure.
@@ -117,6 +118,12 @@ pub struct Arguments {
     /// Replace the gateway's limit on lifecycle actions per second.
     #[arg(long, value_name = "COUNT", requires = "lifecycle")]
     lifecycle_rate: Option<u64>,
+    /// Measure a backup to MinIO and its restore beside `rclone sync`, with large objects and with this many of 4 KiB. The names
+    /// for --only are large and small.
+    #[arg(long, value_name = "OBJECTS", num_args = 0..=1, default_missing_value = "200000")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1000..))]
+    #[arg(conflicts_with_all = ["publish", "size", "compaction", "lifecycle", "clusters", "catalog", "long", "previous"])]
+    backup: Option<u64>,
     /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction"])]
     clusters: bool,
@@ -164,6 +171,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
         workloads::select(&arguments.only)?;
     } else if arguments.write_scaling {
         write_scaling::select(&arguments.only)?;
+    } else if let Some(objects) = arguments.backup {
+        backup::select(&arguments.only, objects)?;
     } else {
         cases::select(&arguments.only, &arguments.connections)?;
     }
@@ -205,6 +214,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     if let Some(objects) = arguments.lifecycle {
         return lifecycle::run(context, arguments, objects);
+    }
+    if let Some(objects) = arguments.backup {
+        return backup::run(context, arguments, objects);
     }
     if !arguments.catalog.is_empty() {
         return catalog::run(context, arguments);

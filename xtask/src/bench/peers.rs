@@ -288,6 +288,11 @@ impl Service {
         .map(drop)
     }
 
+    /// The URL of its S3 API.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.endpoint)
+    }
+
     /// Verifies that each copy or shard is at least as large as its part of the data. Garage deduplicates the load's many
     /// identical bodies, so its copies are compared with each other.
     pub fn is_redundant(&self, stored_bytes: u64) -> anyhow::Result<()> {
