@@ -124,7 +124,7 @@ directories:
     - {name: geneva, size: 100Gi, storageClass: ""}
     - {name: gland, size: 100Gi, storageClass: ""}
     - {name: lucerne, size: 100Gi, storageClass: ""}
-  # Scheduled backup of the store to a fourth volume (docs/operations/kubernetes-backup.md).
+  # Scheduled backup of the store to a fourth volume (docs/operations/backup-and-restore.md#on-kubernetes).
   backup:
     # Whether to mount the backup's volume and to back up on a schedule. A change restarts the gateway.
     enabled: false
@@ -175,7 +175,7 @@ clusters:
   # Whether to set the sysctl `net.ipv4.tcp_slow_start_after_idle=0` in the pods of the gateways and of SeaweedFS. The
   # pods fail unless every kubelet and the namespace allow it. `auto` means false.
   keepTcpWindows: false
-  # Scheduled backup of the whole store to an S3 bucket (docs/operations/kubernetes-backup.md).
+  # Scheduled backup of the whole store to an S3 bucket (docs/operations/backup-and-restore.md#on-kubernetes).
   backup:
     # Bucket and prefix of the backup, such as `s3://backups/store`. The bucket must exist, and the prefix must be new.
     # If empty, the chart schedules no backup.
@@ -273,7 +273,7 @@ clusters:
     # Whether a Job creates Cairn's SQL functions in a catalog that may lack them. The Job's service account may run
     # commands in PostgreSQL's pods.
     installFunctions: true
-    # Continuous backup of the catalog to an S3 bucket outside this store (docs/how-to/restore-on-kubernetes.md).
+    # Continuous backup of the catalog to an S3 bucket outside this store (docs/operations/clustered-backup.md#on-kubernetes).
     backup:
       # `plugin` uses the Barman Cloud plugin, which you install first. `barmanObjectStore` uses the support that is
       # built into CloudNativePG up to 1.31. `auto` is `plugin`, unless the store already has the built-in backup. Under

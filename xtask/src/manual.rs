@@ -80,14 +80,24 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     context.run(tool("mdbook").args(["build", "--dest-dir"]).arg(&site))?;
     let options = ["--offline", "--include-fragments", "--no-progress", "--index-files=index.html", "--root-dir"];
     let named = book.join("named-pages.html");
-    write(&named, links_to_site(&std::fs::read_to_string(root.join(NAMED_PAGES))?))?;
+    let settings: toml::Table = std::fs::read_to_string(book.join("book.toml"))?.parse()?;
+    let redirects = settings["output"]["html"].get("redirect");
+    write(&named, links_to_site(&std::fs::read_to_string(root.join(NAMED_PAGES))?, redirects))?;
     context.run(tool("lychee").args(options).arg(&site).arg(&site).arg(&named))?;
     Ok(site)
 }
 
-/// Returns HTML that links to the site's page for each line, which is a path from the root.
-fn links_to_site(paths: &str) -> String {
-    let link = |path: &str| format!("<a href=\"/{}\">{path}</a>", path.replace(".md", ".html"));
+/// Returns HTML that links to the site's page for each line, which is a path from the root. The link checker does not follow
+/// mdBook's redirects, so a link leads to the redirect's target, which must have the anchor.
+fn links_to_site(paths: &str, redirects: Option<&toml::Value>) -> String {
+    let link = |path: &str| {
+        let (page, anchor) = path.split_at(path.find('#').unwrap_or(path.len()));
+        let mut page = format!("/{}", page.replace(".md", ".html"));
+        if let Some(target) = redirects.and_then(|all| all.get(page.as_str())).and_then(toml::Value::as_str) {
+            page = format!("{}/{target}", page.rsplit_once('/').map_or("", |(directory, _)| directory));
+        }
+        format!("<a href=\"{page}{anchor}\">{path}</a>")
+    };
     paths.lines().map(link).collect::<Vec<_>>().join("\n")
 }
 

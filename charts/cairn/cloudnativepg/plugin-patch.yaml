@@ -1,5 +1,5 @@
 # A strategic merge patch for the Deployment of CloudNativePG's operator, which runs the Barman Cloud plugin in each of its pods. See
-# docs/how-to/restore-on-kubernetes.md#install-the-plugin.
+# docs/operations/clustered-backup.md#install-the-plugin.
 spec:
   template:
     spec:

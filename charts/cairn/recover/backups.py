@@ -26,7 +26,7 @@ from kube import (
 )
 
 PLUGIN = "barman-cloud.cloudnative-pg.io"
-CHECK_GUIDE = "docs/how-to/restore-on-kubernetes.md#check-the-backup"
+CHECK_GUIDE = "docs/operations/clustered-backup.md#check-the-backup"
 INSPECTION_SECONDS_MAX = 900
 # The limit of the alert CairnCatalogBackup.
 AGE_MAX = timedelta(minutes=15)
@@ -46,7 +46,7 @@ def utc(moment: datetime | str) -> str:
 def reporter_of(release: Release) -> Any:
     reporter = release.get("deployment", f"{release.name}-backup-reporter")
     if not reporter:
-        raise Failure("the chart does not back up this release's catalog. See docs/how-to/restore-on-kubernetes.md")
+        raise Failure("the chart does not back up this release's catalog. See docs/operations/clustered-backup.md#on-kubernetes")
     return reporter
 
 

@@ -27,7 +27,7 @@ from kube import (
     wait,
 )
 
-GUIDE = "docs/how-to/restore-on-kubernetes.md"
+GUIDE = "docs/operations/clustered-backup.md"
 # The chart's default, for a release whose gateways are stopped already.
 GATEWAYS_DEFAULT = 2
 AUDIT_FAILED = 3
@@ -238,7 +238,7 @@ def finish(release: Release, plan: Plan, is_accepted: bool) -> int:
     review = f"catalog reviewed {statuses[0]['generation']}"
     review += f" --timeline {statuses[0]['unattested']}" if statuses[0].get("unattested") else ""
     review += " --accept-incomplete-restore" if is_accepted else ""
-    say("\nGarbage collection is paused. Review what was lost (docs/operations/clustered-backup.md#3-review-what-was-lost).")
+    say(f"\nGarbage collection is paused. Review what was lost ({GUIDE}#3-review-what-was-lost).")
     say("This command then resumes it, which permanently deletes the data that the restored catalog does not reference:\n")
     say(f"  {kubectl} exec service/{release.name}-admin -- cairn admin {review}")
     return 0 if is_intact else AUDIT_FAILED

@@ -246,7 +246,7 @@ cannot see the operator, which needs cluster-wide permissions.
 {{- $apis := .Capabilities.APIVersions -}}
 {{- $lacksCrd := and ($apis.Has "postgresql.cnpg.io/v1") (not ($apis.Has "barmancloud.cnpg.io/v1")) -}}
 {{- if or $lacksCrd (eq (include "cairn.pluginInstallation" .) "none") -}}
-  {{- fail "CloudNativePG lacks the Barman Cloud plugin, which clusters.cloudNativePG.backup needs, so the catalog could not fail over. Install the plugin first. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" -}}
+  {{- fail "CloudNativePG lacks the Barman Cloud plugin, which clusters.cloudNativePG.backup needs, so the catalog could not fail over. Install the plugin first. See docs/operations/clustered-backup.md#install-the-plugin" -}}
 {{- end -}}
 {{- include "cairn.checkPluginRestores" . -}}
 {{- end }}
@@ -261,7 +261,7 @@ cannot see the operator, which needs cluster-wide permissions.
       {{- $pattern := printf `plugin-barman-cloud%s:v?\d+\.\d+\.\d+` (ternary "(-sidecar)?" "" $isOperator) -}}
       {{- $version := regexFind $pattern (toJson .spec.template.spec) | splitList ":" | last -}}
       {{- if and $version (semverCompare "<0.15.0" $version) -}}
-        {{- fail (printf "the Barman Cloud plugin %s in the Deployment %s/%s cannot restore with this CloudNativePG. Update it first. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" $version .metadata.namespace .metadata.name) -}}
+        {{- fail (printf "the Barman Cloud plugin %s in the Deployment %s/%s cannot restore with this CloudNativePG. Update it first. See docs/operations/clustered-backup.md#install-the-plugin" $version .metadata.namespace .metadata.name) -}}
       {{- end -}}
     {{- end -}}
   {{- end -}}
@@ -270,7 +270,7 @@ cannot see the operator, which needs cluster-wide permissions.
 
 {{- define "cairn.checkBuiltInBackup" -}}
 {{- $key := "clusters.cloudNativePG.backup" -}}
-{{- $advice := printf "Set %s.method to plugin, as described in docs/how-to/restore-on-kubernetes.md" $key -}}
+{{- $advice := printf "Set %s.method to plugin, as described in docs/operations/clustered-backup.md#on-kubernetes" $key -}}
 {{- $image := include "cairn.clusterImage" . -}}
 {{- if regexMatch "/cloudnative-pg/postgresql:.*-(minimal|standard)-" $image -}}
   {{- fail (printf "%s needs barman-cloud, which %s lacks. %s" $key $image $advice) -}}

@@ -362,7 +362,7 @@ with only namespaced resources gets none.
 {{- /* Refuses upgrades that would silently skip a restore, or serve two catalogs or an empty one on the same zones. */ -}}
 {{- define "cairn.checkRestore" -}}
 {{- if .Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
-  {{- $guide := "See docs/how-to/restore-on-kubernetes.md" -}}
+  {{- $guide := "See docs/operations/clustered-backup.md#restore-with-values" -}}
   {{- $name := include "cairn.databaseName" . -}}
   {{- $existing := lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace $name -}}
   {{- $isEmpty := hasKey (include "cairn.bootstrap" . | fromYaml) "initdb" -}}

@@ -74,7 +74,7 @@ CAIRN_BACKUP_CA_FILE: /etc/cairn/backup/ca.crt
 {{- end }}
 
 {{- define "cairn.checkStoreBackup" -}}
-{{- $guide := "See docs/operations/kubernetes-backup.md" -}}
+{{- $guide := "See docs/operations/backup-and-restore.md#on-kubernetes" -}}
 {{- $backup := include "cairn.storeBackup" . | fromYaml -}}
 {{- $restore := .Values.directories.restore | default dict -}}
 {{- $directory := include "cairn.storeDirectory" . -}}
@@ -108,7 +108,7 @@ CAIRN_BACKUP_CA_FILE: /etc/cairn/backup/ca.crt
 {{- end }}
 
 {{- define "cairn.checkClusteredBackup" -}}
-{{- $guide := "See docs/operations/kubernetes-backup.md" -}}
+{{- $guide := "See docs/operations/backup-and-restore.md#on-kubernetes" -}}
 {{- $key := "clusters.backup" -}}
 {{- with include "cairn.clusteredBackup" . | fromYaml -}}
 {{- if and .generation (not .from) }}{{ fail "clusters.restore.generation needs clusters.restore.from" }}{{ end -}}

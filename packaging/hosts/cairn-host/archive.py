@@ -105,7 +105,7 @@ def history_name(timeline: int) -> str:
 
 def command(*arguments: str) -> list[str | Path]:
     if not (ETC / "backup/pgbackrest.conf").exists():
-        raise Failure("no backup is set up on this host. See docs/operations/hosts-backup.md")
+        raise Failure("no backup is set up on this host. See docs/operations/clustered-backup.md#on-hosts")
     return [PROGRAMS / "pgbackrest", f"--config-path={ETC / 'backup'}", "--stanza=cairn", *arguments]
 
 

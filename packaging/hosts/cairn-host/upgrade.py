@@ -295,7 +295,7 @@ def begin(machine: Machine, major: int, needs_backup: bool, seconds: float) -> U
     if unsupported := versions.warning("PostgreSQL", str(major)):
         raise Failure(unsupported)
     if needs_backup and not machine.backup_interval_seconds:
-        raise Failure("the catalog has no backup. Set one up (docs/operations/hosts-backup.md), or add --without-backup")
+        raise Failure("the catalog has no backup. Set one up (docs/operations/clustered-backup.md), or add --without-backup")
     say("Checking the hosts.")
     check_cluster(machine, major)
     check_schema(machine, major)

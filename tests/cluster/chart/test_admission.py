@@ -26,7 +26,7 @@ def test_the_default_mode_fits_a_cozystack_tenant_with_a_quota() -> None:
 
 
 def test_the_documented_checksum_settings_reach_every_client_of_the_backup() -> None:
-    page = (REPOSITORY / "docs/how-to/restore-on-kubernetes.md").read_text()
+    page = (REPOSITORY / "docs/operations/clustered-backup.md").read_text()
     block = page.partition("### If the S3 server rejects checksums")[2].partition("```yaml")[2].partition("```")[0]
     resources = render(example("routes"), ARGO_CD, values=yaml.safe_load(block))
     for variables in (catalog(resources)["env"], containers(pods(resources)["cairn-backup-reporter"])[0]["env"]):

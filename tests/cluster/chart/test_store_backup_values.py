@@ -75,7 +75,7 @@ def test_a_restore_needs_no_destination() -> None:
 
 
 def test_the_documented_values_render(tmp_path: Path) -> None:
-    page = (REPOSITORY / "docs/operations/kubernetes-backup.md").read_text()
+    page = (REPOSITORY / "docs/operations/backup-and-restore.md").read_text()
     options = [example("trial")]
     for number, block in enumerate(re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)):
         (tmp_path / str(number)).write_text(block)

@@ -19,7 +19,7 @@ PORT = 9200
 ADDRESS = f"{CONTROL_PLANE}:{PORT}"
 BUCKET = "backups"
 REGION = "elsewhere"
-GUIDE = "how-to/restore-on-kubernetes.md"
+GUIDE = "operations/clustered-backup.md"
 
 
 def now() -> datetime:

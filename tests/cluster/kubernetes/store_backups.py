@@ -17,7 +17,7 @@ SIZES = [0, 1, 16_384, 16_385, 300_000, 9_000_000]
 
 
 def documented(block: str, variables: str = "") -> str:
-    return scenario.documented("operations/kubernetes-backup.md", block, variables)
+    return scenario.documented("operations/backup-and-restore.md", block, variables)
 
 
 def admin(command: str) -> str:

@@ -32,7 +32,7 @@ class StoreBackup(unittest.TestCase):
         eventually("the gateway has taken a backup", lambda: "is complete" in kubectl("exec cairn-0 -- cairn backup status"), 90)
         objects |= self.application.write("after")
         self.assertIn("/backup/store is complete", documented("back up now"))
-        self.assertIn("is intact", documented("verify"))
+        self.assertIn("is intact", documented("verify in the pod"))
         self.assertIn("The backup restores", documented("test the backup"))
         self.application.write("too-late")
 

@@ -24,9 +24,11 @@ struct Guide {
     options: &'static [&'static str],
     /// The name of the fixture in `tests/client_tools/guides`.
     fixture: Option<&'static str>,
+    /// The heading from which on other suites run the page.
+    end: Option<&'static str>,
 }
 
-const PLAIN: Guide = Guide { page: "", options: &[], fixture: None };
+const PLAIN: Guide = Guide { page: "", options: &[], fixture: None, end: None };
 
 /// The programs that the how-to guides run. The first one also provides `python`.
 pub const GUIDE_TOOLS: &[&Tool] = &[
@@ -53,8 +55,10 @@ const GUIDES: &[Guide] = &[
     Guide { page: "how-to/troubleshoot-a-client.md", fixture: Some("troubleshooting.sh"), ..PLAIN },
     Guide { page: "how-to/manifests.md", ..PLAIN },
     Guide { page: "how-to/users.md", ..PLAIN },
-    Guide { page: "how-to/workload-identity.md", options: super::TRUST_ISSUER, fixture: Some("workload-identity.sh") },
-    Guide { page: "operations/backup-and-restore.md", fixture: Some("backup.sh"), ..PLAIN },
+    Guide { page: "how-to/workload-identity.md", options: super::TRUST_ISSUER, fixture: Some("workload-identity.sh"), ..PLAIN },
+    Guide { page: "operations/backup-and-restore.md", fixture: Some("backup.sh"), end: Some("## On hosts"), ..PLAIN },
+    Guide { page: "operations/choose-a-history.md", fixture: Some("histories.sh"), ..PLAIN },
+    Guide { page: "reference/backups.md", fixture: Some("scratch.sh"), ..PLAIN },
     Guide { page: "operations/recover-one-machine.md", fixture: Some("recovery.sh"), ..PLAIN },
     Guide { page: "how-to/websites.md", options: &["--website-domain", "web.localhost"], ..PLAIN },
     Guide { page: "how-to/lifecycle.md", options: &["--lifecycle-day", "10s"], ..PLAIN },
@@ -131,7 +135,11 @@ fn run(context: &mut Context<'_>, guides: &[Guide], tools: &[&Tool]) -> anyhow::
     let programs: Vec<PathBuf> = tools.iter().map(|tool| tool.program(&installed)).chain([context.cairn()]).collect();
     for guide in guides.iter().filter(|guide| selected.includes(guide.page)) {
         let text = std::fs::read_to_string(context.workspace.root().join("docs").join(guide.page))?;
-        let blocks = pages::blocks(&text).map_err(|(line, what)| anyhow!("docs/{}:{line}: {what}", guide.page))?;
+        let text = match guide.end {
+            Some(heading) => text.split_once(heading).with_context(|| format!("docs/{} lacks {heading:?}", guide.page))?.0,
+            None => text.as_str(),
+        };
+        let blocks = pages::blocks(text).map_err(|(line, what)| anyhow!("docs/{}:{line}: {what}", guide.page))?;
         let fixture = guide.fixture.map(|name| context.workspace.root().join("tests/client_tools/guides").join(name));
         let shell = Shell { programs: &programs, fixture };
         with_service(context, Scheme::Http, guide.options, |suite| {

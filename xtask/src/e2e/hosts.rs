@@ -11,10 +11,11 @@ use crate::steps::Context;
 
 /// The tools of [`run`].
 pub const TOOLS: &[&Tool] = &[&NAMESPACES, &DEBIAN_HOSTS, &SEAWEEDFS, &HAPROXY, &CURL, &AWS_CLI_1, &BOTO3];
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     "docs/getting-started/three-datacentres.md",
     "docs/operations/hosts.md",
-    "docs/operations/hosts-backup.md",
+    "docs/operations/backup-and-restore.md",
+    "docs/operations/clustered-backup.md",
     "docs/operations/recover-hosts.md",
 ];
 

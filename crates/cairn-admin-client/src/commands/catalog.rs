@@ -140,7 +140,7 @@ pub fn backup_risks(backup: &CatalogBackup) -> Vec<String> {
 
 fn restore_text(restore: &CatalogRestore) -> String {
     let detail = restore.detail.replace(char::is_control, " ");
-    let guide = "docs/how-to/restore-on-kubernetes.md#if-the-restore-is-incomplete";
+    let guide = "docs/operations/clustered-backup.md#if-the-restore-is-incomplete";
     match restore.complete {
         Some(true) => format!("The restore is complete: {detail}.\n"),
         Some(false) => format!(

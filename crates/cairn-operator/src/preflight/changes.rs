@@ -11,7 +11,7 @@ const FIELD_OF_MIN: &str = "immediateShutdownTimeout";
 /// The user of the chart's pods outside OpenShift.
 const USER: u64 = 65532;
 const IMAGE_FIELDS: [&str; 2] = ["imageName", "imageCatalogRef"];
-const RESTORE_GUIDE: &str = "See docs/how-to/restore-on-kubernetes.md";
+const RESTORE_GUIDE: &str = "See docs/operations/clustered-backup.md#on-kubernetes";
 const UPGRADE_GUIDE: &str = "See docs/operations/upgrade-kubernetes.md#upgrade-postgresql";
 
 /// Returns each cause with its remedy.
@@ -46,7 +46,7 @@ fn directory(plan: &Plan, found: &Found) -> Option<String> {
     (in_use != "store" && !plan.is_restored).then(|| {
         format!(
             "the store is in the directory {in_use}, and without directories.restore the gateway would serve an older or empty \
-             one. Keep those values. See docs/operations/kubernetes-backup.md"
+             one. Keep those values. See docs/operations/backup-and-restore.md#on-kubernetes"
         )
     })
 }

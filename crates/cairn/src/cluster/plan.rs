@@ -12,7 +12,7 @@ const BACK_UP: &str = "sudo cairn backup --config /etc/cairn/cairn.toml create -
 const RESTORE_REMINDER: &str = "\nbackup.restore_from is set. Until the store is restored, skip `cairn-host restart`. \
     Afterwards, remove the key.\n";
 const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
-    (docs/operations/hosts-backup.md).\n";
+    (docs/operations/clustered-backup.md#on-hosts).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Returns the instructions for the administrator. This function compares the new files with those in the output directory, so

@@ -228,7 +228,7 @@ pub(super) fn backup_risks(first: &CatalogStatus) -> impl Iterator<Item = Findin
             "catalogBackupRisk",
             risk,
             "This can cause or prolong an outage.",
-            "See docs/how-to/restore-on-kubernetes.md#check-the-backup.",
+            "See docs/operations/clustered-backup.md#check-the-backup.",
         )
     })
 }

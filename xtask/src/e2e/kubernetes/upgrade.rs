@@ -10,7 +10,7 @@ use super::manifests::{Manifests, POSTGRESQL_IMAGE, expect};
 use crate::pages::Kind;
 
 const NAMESPACE: &str = "upgraded";
-/// The variables of `docs/how-to/restore-on-kubernetes.md`.
+/// The variables of `docs/operations/clustered-backup.md`.
 const VARIABLES: &str =
     "RELEASE=clusters NAMESPACE=upgraded CHART=chart OLD=clusters-cairn-catalog NEW=catalog-2 TIME=2026-05-04T13:30:00Z";
 
@@ -98,7 +98,7 @@ fn images(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let blocks = page(suite, "how-to/restore-on-kubernetes.md")?;
+    let blocks = page(suite, "operations/clustered-backup.md")?;
     let step = |name: &str| {
         let block = blocks.iter().find(|block| block.kind == Kind::Run(name.to_owned()));
         block.map(|block| format!("{VARIABLES}\n{}", block.text)).with_context(|| format!("the page has no block {name:?}"))
