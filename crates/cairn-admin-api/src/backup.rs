@@ -24,6 +24,13 @@ crate::endpoint::endpoints! {
     UnscheduleBackup -> BackupSchedule, outage: Unaffected
         = delete("/v1/backup/schedule", "remove the schedule of backups").fails(&[NotFound]);
 
+    /// Start to restore or preview a part of a backup. Poll `GET /v1/backup/restore`, or it stops. Admin socket only.
+    StartRestore body(NewRestore) -> Restore, outage: Unaffected
+        = post("/v1/backup/restore", "restore from a backup").fails(&[Exists]).socket_only();
+
+    /// Get this gateway's running or most recent restore. Admin socket only.
+    GetRestore -> Restore, outage: Unaffected = get("/v1/backup/restore").fails(&[NotFound]).socket_only();
+
     /// Get the secret master keys of an embedded store. Admin socket only.
     ExportMasterKeys body(Empty) -> ExportedMasterKeys, outage: Unaffected
         = post("/v1/encryption/export-master-keys", "export the master keys").fails(&[InUse]).socket_only()
@@ -35,10 +42,12 @@ crate::endpoint::endpoints! {
 }
 
 /// A request to back up the store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewBackup {
-    /// The destination: an absolute path on the gateway's machine, whose parent must exist, or `s3://BUCKET/PREFIX`.
+    /// The destination: an absolute path on the gateway's machine, whose parent must exist, or `s3://BUCKET/PREFIX`. The default
+    /// is that of the schedule.
+    #[serde(default)]
     pub directory: String,
     /// The S3 service of a destination that is a bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -179,6 +188,76 @@ pub struct BackupObject {
     pub version_id: Option<String>,
     /// The ID of an incomplete upload.
     pub upload_id: Option<String>,
+}
+
+/// A request to restore a tenant, a bucket or a prefix into the running store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct NewRestore {
+    /// The backup's destination. The default is that of the schedule.
+    pub directory: String,
+    /// The S3 service of a destination that is a bucket.
+    pub service: Option<BackupRemote>,
+    /// The generation. The default is the newest.
+    pub generation: Option<u64>,
+    /// The tenant's name in the backup. The default is the default tenant.
+    pub tenant: Option<String>,
+    /// The bucket's name in the backup. The default is all buckets of the tenant.
+    pub bucket: Option<String>,
+    /// Selects the keys that start with this.
+    pub prefix: String,
+    /// The tenant that gets the buckets. The default is the same tenant.
+    pub to_tenant: Option<String>,
+    /// The bucket that gets the objects of `bucket`. The default is the one with the same name.
+    pub to_bucket: Option<String>,
+    /// Whether to restore. Otherwise it is a preview.
+    pub apply: bool,
+}
+
+/// A restore of a part of a backup, or its preview.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Restore {
+    /// Identifies it.
+    pub id: String,
+    /// Whether it has ended.
+    pub finished: bool,
+    /// The generation. Absent until it is opened.
+    pub contents: Option<BackupContents>,
+    /// The buckets that it has begun.
+    pub buckets: Vec<RestoredBucket>,
+    /// Why it has ended early.
+    pub problem: Option<String>,
+}
+
+/// What a restore does with one bucket. The counts are those of versions and delete markers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoredBucket {
+    /// Its name in the running store.
+    pub name: String,
+    /// Whether the restore creates it.
+    pub created: bool,
+    /// The settings in the backup that the created bucket does not get.
+    pub omitted_settings: Vec<String>,
+    /// Whether the existing bucket may let anonymous clients read objects.
+    pub public: bool,
+    /// Whether the existing bucket has lifecycle rules, which apply to the restored versions by their original dates.
+    pub has_lifecycle_rules: bool,
+    /// Those that the restore adds.
+    pub restored: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// Those that the bucket already has.
+    pub present: u64,
+    /// Those that are left out, because another version would have to give way.
+    pub skipped: u64,
+    /// The objects that a later delete marker hides.
+    pub hidden: u64,
+    /// Those that cannot be restored.
+    pub failed: u64,
+    /// The first 100 causes, or why the bucket is left out.
+    pub problems: Vec<String>,
 }
 
 /// An export that has reached its file.

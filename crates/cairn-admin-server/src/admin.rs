@@ -40,6 +40,10 @@ pub struct AdminConfig {
     pub tokens: Option<TokenSource>,
     /// Whether the readiness check fails until [`Admin::created_buckets`].
     pub has_manifests: bool,
+    /// Whether the gateway only tests a copy of a catalog, and so starts no backup by itself.
+    pub is_test: bool,
+    /// The schedule of backups in the configuration.
+    pub backup: Option<crate::DeclaredBackup>,
     /// Reads the configuration of a migration's target.
     pub load_target: LoadTarget,
     /// Checks the disks, or the replication and the placement.
@@ -105,6 +109,8 @@ impl Admin {
             oidc_issuers: Vec::new(),
             tokens: None,
             has_manifests: false,
+            is_test: false,
+            backup: None,
             load_target: |_| Err("this gateway has no store".to_owned()),
             weak_points: Box::new(|| Box::pin(std::future::pending())),
             log_check: || None,

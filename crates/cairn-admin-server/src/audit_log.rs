@@ -152,6 +152,8 @@ logged_inputs! {
     schedule = "/schedule",
     service = "/service/url",
     take_over = "/takeOver",
+    to_tenant = "/toTenant",
+    to_bucket = "/toBucket",
     kind = "/kind",
     document = "/document",
     manifest_field = "/field",
@@ -272,8 +274,8 @@ fn logged_name<'a>(collection: &str, name: &'a str) -> &'a str {
 /// Removes the parts of URLs that can hold a secret.
 fn redact_urls(inputs: &mut Map<String, Value>) {
     // The API rejects a URL with a password, but rejected requests are logged too.
-    for name in ["s3", "vaultAddress"] {
-        if let Some(url) = inputs.get_mut(name)
+    for (name, pointer) in [("s3", ""), ("vaultAddress", ""), ("service", "/url")] {
+        if let Some(url) = inputs.get_mut(name).and_then(|input| input.pointer_mut(pointer))
             && url.as_str().is_some_and(|text| text.contains(['@', '?']))
         {
             *url = "(invalid)".into();

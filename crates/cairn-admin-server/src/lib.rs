@@ -56,6 +56,7 @@ pub use self::admin::{Admin, AdminConfig, LinkIssuer, WeakPointCheck};
 pub use self::admission::Turn;
 pub use self::authority::Authority;
 pub use self::backend::{Backend, KeyVault, LoadTarget, MigrationTarget, Mode, TargetEngines};
+pub use self::backups::schedule::{DeclaredBackup, check_backup_schedule};
 pub use self::backups::{backup_contents, backup_objects, backup_status};
 pub use self::certificates::{ClientCas, ClientCertificate, fingerprint};
 pub use self::endpoints::{Endpoints, PublicUrl};

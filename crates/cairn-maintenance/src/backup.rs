@@ -1,4 +1,4 @@
-//! Backs up a store while it serves, and builds a new store from the backup (S5 to S7, S10, ADR 44, ADR 59, ADR 126).
+//! Backs up a store while it serves, and restores all or a part of it (S5 to S7, S10, S11, ADR 44, ADR 59, ADR 126).
 //!
 //! A backup has what a [migration](crate::migration) copies: the rows of the copied tables, and one copy of each live blob. It
 //! also has the bucket history. The rows come from one snapshot of each catalog database. Secrets stay encrypted, and the master
@@ -16,8 +16,11 @@ mod claim;
 mod create;
 mod destination;
 mod files;
+mod lookup;
 mod medium;
 mod needs;
+mod pace;
+mod partial;
 mod prune;
 mod records;
 mod restore;
@@ -37,6 +40,7 @@ pub use self::create::{BackupProgress, BackupRun, RunOptions, Start, has_saved_k
 pub use self::files::{ErasureCodedClass, Manifest, PROBE_PREFIX};
 pub use self::medium::{Directory, Medium, MediumFuture, NewFile};
 pub use self::needs::NamedObject;
+pub use self::partial::{RestoreTarget, SavedBucket, SavedStore, Tally};
 pub use self::restore::{Backup, Findings};
 pub use self::snapshot::{Source, SourceCatalog};
 
@@ -61,6 +65,9 @@ pub enum BackupError {
     /// A chunk could not be written.
     #[error(transparent)]
     Chunk(#[from] TransferError),
+    /// The master keys lack one that the backup needs.
+    #[error("{0}")]
+    MissingKey(String),
     /// Any other reason, with the next step.
     #[error("{0}")]
     Refused(String),

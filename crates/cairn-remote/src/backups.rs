@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -24,6 +25,8 @@ const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 const LISTED_MAX: usize = 1000;
 /// The delays before a request is repeated. A run that fails continues later where it has stopped.
 const RETRY_DELAYS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
+/// How often a patient reader repeats the last delay. That outlasts an outage of 15 minutes.
+const PATIENT_RETRIES: usize = 100;
 
 /// A prefix in a bucket.
 #[derive(Clone)]
@@ -33,6 +36,8 @@ pub struct BackupBucket {
     bucket: String,
     /// Empty, or ends with a slash.
     prefix: String,
+    /// For a patient reader: whether the remote has ever served a request.
+    has_served: Option<Arc<AtomicBool>>,
 }
 
 fn refusal(response: ErrorResponse) -> io::Error {
@@ -64,7 +69,13 @@ impl BackupBucket {
         let (id, secret) = (&credentials.access_key_id, &credentials.secret_access_key.0);
         let region = region.as_deref().unwrap_or("us-east-1");
         let client = Arc::new(S3Client::new(&url, region, ca.as_deref(), id, secret, environment, Arc::new(TcpNetwork))?);
-        Ok(Self { client, access_key_id: id.clone(), bucket: bucket.to_owned(), prefix })
+        Ok(Self { client, access_key_id: id.clone(), bucket: bucket.to_owned(), prefix, has_served: None })
+    }
+
+    /// Makes requests wait through a long outage, once the remote has served one. A whole restore cannot resume.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self { has_served: Some(Arc::default()), ..self }
     }
 
     /// Whether the bucket is one of `store`, under whatever address. If the store has the same access key and bucket, this writes
@@ -92,13 +103,20 @@ impl BackupBucket {
 
     /// Every request of a backup may be repeated. A range beyond the end of an object gives no bytes.
     async fn send(&self, request: &Request, bytes_max: usize) -> io::Result<(HeaderMap, Bytes)> {
-        let mut delays = RETRY_DELAYS.into_iter();
+        let is_patient = self.has_served.as_ref().is_some_and(|has_served| has_served.load(Ordering::Relaxed));
+        let further = std::iter::repeat_n(RETRY_DELAYS[2], if is_patient { PATIENT_RETRIES } else { 0 });
+        let mut delays = RETRY_DELAYS.into_iter().chain(further);
         loop {
             let error = match self.client.stream(request).await {
                 Ok(Ok(response)) => {
                     let (head, body) = response.into_parts();
                     match body.collect(bytes_max).await {
-                        Ok(body) => return Ok((head.headers, body)),
+                        Ok(body) => {
+                            if let Some(has_served) = &self.has_served {
+                                has_served.store(true, Ordering::Relaxed);
+                            }
+                            return Ok((head.headers, body));
+                        }
                         Err(error) => self.client.failure(&error),
                     }
                 }

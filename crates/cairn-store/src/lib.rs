@@ -58,5 +58,6 @@ pub use databases::Databases;
 pub use identity::{administration, console_sessions, directory, entities, key_shares, secrets, standing};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::LifecycleStatus;
+pub use objects::restore::{SavedBody, SavedData};
 pub use objects::rewind::{Rewind, RewindAction, RewindScope, RewindStep, restoring_copy};
 pub use store::{ConfigValidator, Store, StoreParts, StoreStatus};

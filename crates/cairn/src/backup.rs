@@ -1,6 +1,7 @@
-//! `cairn backup`. The gateway creates a backup. The other commands work on the files, and need no gateway (ADR 44).
+//! `cairn backup`. The gateway creates a backup, and restores a part of one. The other commands need no gateway (ADR 44).
 
-mod clustered;
+pub mod clustered;
+pub mod settings;
 mod source;
 mod trial;
 
@@ -14,6 +15,7 @@ use std::time::Duration;
 use cairn_admin_api::socket::SOCKET_NAME;
 use cairn_admin_api::{BackupContents, BackupObject, Failure, FailureCode};
 use cairn_admin_client::commands::backup::{self as online, Destination, describe, describe_lacking, exit_status};
+use cairn_admin_client::commands::backup_restore::{self, PART, Part};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult, Progress, count, percent};
 use cairn_admin_server::{backup_contents, backup_objects};
@@ -68,6 +70,7 @@ enum BackupCommand {
     #[command(flatten)]
     Online(online::BackupCommand),
     /// List the generations of a backup
+    #[command(mut_arg("address", |arg| arg.required(true)))]
     List {
         #[command(flatten)]
         destination: Destination,
@@ -77,6 +80,7 @@ enum BackupCommand {
     },
     /// Read a whole generation and verify its checksums, without changing it; exits with 1 if it is damaged, and with 3 if it
     /// lacks lost objects
+    #[command(mut_arg("address", |arg| arg.required(true)))]
     Verify {
         #[command(flatten)]
         selection: Selection,
@@ -88,8 +92,11 @@ enum BackupCommand {
         #[arg(long, value_name = "DIR", requires = "master_key_file")]
         restore_in: Option<PathBuf>,
     },
-    /// Build a new store from a backup; its zones and its catalog must be empty; exits with 3 if the backup lacks lost
-    /// objects
+    /// Build a new store from a backup, or restore a tenant, a bucket or a prefix into the running store
+    ///
+    /// A new store's zones and catalog must be empty. A part overwrites nothing, and is only previewed until you add --apply.
+    /// Without a destination, it comes from the scheduled backup. Exits with 3 if some objects cannot be restored.
+    #[command(mut_arg("address", |arg| arg.required_unless_present(PART)))]
     Restore(RestoreOptions),
 }
 
@@ -98,17 +105,19 @@ struct RestoreOptions {
     #[command(flatten)]
     selection: Selection,
     /// The file that `cairn admin master-key export` wrote, or a clustered store's master key file
-    #[arg(long, value_name = "FILE")]
-    master_key_file: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = PART, conflicts_with = PART)]
+    master_key_file: Option<PathBuf>,
     /// A zone's directory, as given to `cairn serve`; set all three or none
-    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
+    #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, conflicts_with = PART)]
     zones: Vec<(ZoneName, PathBuf)>,
     /// Continue if blob files are damaged; `cairn admin data-audit start` then names the objects that are lost
-    #[arg(long)]
+    #[arg(long, conflicts_with = PART)]
     skip_damaged: bool,
     /// Do nothing and succeed if a zone's directory is not empty, so that the command can run before every start
-    #[arg(long)]
+    #[arg(long, conflicts_with = PART)]
     if_empty: bool,
+    #[command(flatten)]
+    part: Part,
 }
 
 impl RestoreOptions {
@@ -188,11 +197,14 @@ async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<ExitCo
             let opened = selection.open(master_key_file.as_deref(), &vault).await?;
             Box::pin(verify(opened, restore_in.as_deref(), output)).await
         }
+        (BackupCommand::Restore(RestoreOptions { selection, part, .. }), _) if part.is_selected() => {
+            backup_restore::run(&Client::of_data(&data), output, &selection.destination, selection.generation, part).await
+        }
         (BackupCommand::Restore(options), _) if !options.zones.is_empty() && !file_zones.is_empty() => {
             Err(Failure::invalid("Zones are set both in the configuration file and with --zone. Use only one."))
         }
         (BackupCommand::Restore(options), Some(_)) if options.if_empty => Err(Failure::invalid(
-            "--if-empty is for an embedded store. Restore a clustered store once, before its gateways start.",
+            "--if-empty is for an embedded store. The gateways of a clustered store have the setting backup.restore_from.",
         )),
         (BackupCommand::Restore(options), Some(config)) => Box::pin(restore_clustered(&config, &options, &vault, output)).await,
         (BackupCommand::Restore(options), None) if options.is_skipped(&data, &file_zones) => {
@@ -255,7 +267,7 @@ async fn restore_clustered(
     vault: &VaultOptions,
     output: Output,
 ) -> ClientResult<ExitCode> {
-    let Opened { backup, .. } = options.selection.open(Some(&options.master_key_file), vault).await?;
+    let Opened { backup, .. } = options.selection.open(options.master_key_file.as_deref(), vault).await?;
     let progress = progress(output, &backup, "Restoring the backup.");
     let Some(findings) = clustered::restore(&backup, config, options.skip_damaged, progress).await? else {
         return Err(Failure::invalid(
@@ -279,7 +291,7 @@ async fn restore(
     vault: &VaultOptions,
     output: Output,
 ) -> ClientResult<ExitCode> {
-    let Opened { backup, directory, keys, file } = options.selection.open(Some(&options.master_key_file), vault).await?;
+    let Opened { backup, directory, keys, file } = options.selection.open(options.master_key_file.as_deref(), vault).await?;
     backup.check_databases(1).map_err(Failure::invalid)?;
     let data = std::path::absolute(data).map_err(failed)?;
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;

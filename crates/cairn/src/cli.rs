@@ -276,6 +276,8 @@ pub struct ServeOptions {
     pub oidc: OidcOptions,
     #[command(flatten)]
     pub vault: VaultOptions,
+    #[command(flatten)]
+    pub backup: crate::backup::settings::BackupSettings,
 
     /// Memory budget, from which caches, buffers and thread limits are derived; 256MiB or more
     ///
@@ -479,6 +481,8 @@ impl ServeOptions {
         self.sources.require(&crate::cloudnativepg::REQUIREMENTS)?;
         self.sources.require(&crate::placement::kubernetes::REQUIREMENTS)?;
         self.sources.require(&crate::master_key::options::REQUIREMENTS)?;
+        self.sources.require(&crate::backup::settings::REQUIREMENTS)?;
+        self.backup.check()?;
         self.declared.bucket_list(&self.sources)?;
         let is_api_domain = |domain: &&String| self.domains.iter().any(|api| !api.is_empty() && api.eq_ignore_ascii_case(domain));
         if let Some(domain) = self.website_domains.iter().find(is_api_domain) {

@@ -64,6 +64,7 @@ async fn run_stages(options: ServeOptions, manifests: Option<Startup>) -> Result
     let (control, ports) = listen(&setup, &foundation, admin_api, manifests.is_some()).await?;
     let engines = async {
         let file = master_key::unwrap_or_wait(key_file.as_ref(), &control.admin).await?;
+        Box::pin(crate::backup::clustered::restore_if_empty(&setup.options, &file)).await?;
         Box::pin(foundation.open_to_serve(&setup.environment, file, &setup.data)).await
     };
     let engines = match engines.await {
@@ -197,6 +198,8 @@ async fn listen(
         oidc_issuers: setup.oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect(),
         tokens: admin_api.as_ref().and_then(|api| api.tokens.clone()),
         has_manifests,
+        is_test: options.test_backup,
+        backup: options.backup.declared(),
         load_target,
         weak_points: crate::doctor::redundancy::weak_points(&setup.environment, foundation, setup.placement.clone()),
         log_check: logging::warning,

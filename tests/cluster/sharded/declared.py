@@ -145,6 +145,8 @@ CALLS = [
     Call("POST backup", {"directory": "unused"}),
     *(Call(f"{method} {name}") for name in ["backup", "migration"] for method in ["GET", "DELETE"]),
     Call("DELETE backup/schedule"),
+    Call("POST backup/restore", {"directory": "unused"}),
+    Call("GET backup/restore"),
     Call("POST encryption/record-export", {"id": "unused"}),
     Call("POST migration", {"configuration": "unused"}),
     Call("POST migration/finish", {}),

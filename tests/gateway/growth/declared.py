@@ -162,7 +162,7 @@ CALLS = [
 # The operations that this store cannot run, by what they need.
 UNMEASURED = {
     "embedded mode": "startMigration getMigration stopMigration finishMigration",
-    "a backup, which reads everything": "startBackup getBackup stopBackup unscheduleBackup",
+    "a backup, which reads everything": "startBackup getBackup stopBackup unscheduleBackup startRestore getRestore",
     "a master key that Cairn manages": "exportMasterKeys recordMasterKeyExport rewrapMasterKeys rotateMasterKey destroyMasterKey",
     "a fault": "discardEvents retryEvents noteRestored noteReviewed promoteServer giveUpVolumes replaceZone replaceMissing",
     "a second volume server": "drainServer",

@@ -98,7 +98,6 @@ class Memory(Provider):
 
 
 class Denials(Provider):
-    @pytest.mark.extended
     def test_a_tenants_own_denials_count(self) -> None:
         self.embedded()
         owner, other = manager(self.gateway, "acme"), manager(self.gateway, "other")

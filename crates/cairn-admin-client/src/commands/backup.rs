@@ -18,6 +18,8 @@ use crate::progress::{POLL_INTERVAL, Progress, percent};
 use crate::render::{bytes, count, printable, row, table_of};
 use crate::{Client, ClientResult};
 
+/// The default schedule.
+pub const NIGHTLY: &str = "0 2 * * *";
 /// The exit status for a backup that lacks objects whose loss is accepted, or whose master key is not saved.
 const NEEDS_ATTENTION: u8 = 3;
 const SAVE_THE_KEY: &str = "Export the key with `cairn admin master-key export FILE`, or copy a clustered store's master key \
@@ -28,34 +30,41 @@ const SAVE_THE_KEY: &str = "Export the key with `cairn admin master-key export F
 pub struct Destination {
     /// A directory, or s3://BUCKET/PREFIX
     #[arg(value_name = "DESTINATION")]
-    address: PathBuf,
+    pub address: Option<PathBuf>,
     /// The URL of the S3 API that has the bucket
-    #[arg(long, value_name = "URL", help_heading = "S3")]
-    s3: Option<String>,
+    #[arg(long, value_name = "URL", requires = "address", help_heading = "S3")]
+    pub s3: Option<String>,
     /// A file with the access key, as for `remote create` [default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]
     #[arg(long, value_name = "FILE", requires = "s3", help_heading = "S3")]
-    credentials: Option<PathBuf>,
+    pub credentials: Option<PathBuf>,
     /// The region in signatures [default: us-east-1]
     #[arg(long, requires = "s3", help_heading = "S3")]
-    region: Option<String>,
+    pub region: Option<String>,
     /// Put the bucket into the host name instead of the path, as some services require
     #[arg(long, requires = "s3", help_heading = "S3")]
-    virtual_hosted: bool,
+    pub virtual_hosted: bool,
     /// The CA certificates that verify the service, in PEM
     #[arg(long, value_name = "FILE", requires = "s3", help_heading = "S3")]
-    remote_ca: Option<PathBuf>,
+    pub remote_ca: Option<PathBuf>,
+}
+
+/// `s3://BUCKET/PREFIX` in the form that the gateway expects, if `address` is such a URL.
+pub fn bucket_url(address: &str) -> Option<String> {
+    let (scheme, path) = address.split_at_checked(BACKUP_URL_SCHEME.len())?;
+    scheme.eq_ignore_ascii_case(BACKUP_URL_SCHEME).then(|| format!("{BACKUP_URL_SCHEME}{}", path.trim_end_matches('/')))
 }
 
 impl Destination {
-    /// The absolute path of a directory, or the URL of a bucket with its service.
+    /// The absolute path of a directory, or the URL of a bucket with its service. Without an address the path is empty, which
+    /// stands for the scheduled backup.
     pub fn resolve(&self) -> ClientResult<(String, Option<BackupRemote>)> {
+        let Some(path) = &self.address else { return Ok((String::new(), None)) };
         let text = |path: &Path| path.to_str().map(str::to_owned).ok_or_else(|| Failure::invalid("the path is not valid UTF-8"));
-        let address = text(&self.address)?;
+        let address = text(path)?;
         let is_url = address.contains(":/") && !address.starts_with(['/', '.']);
-        let bucket = address.split_at_checked(BACKUP_URL_SCHEME.len()).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("s3://"));
-        let (path, url) = match (bucket, &self.s3) {
-            (Some((_, path)), Some(url)) => (path.trim_end_matches('/'), url.trim().to_owned()),
-            (None, None) if !is_url => return Ok((text(&std::path::absolute(&self.address).map_err(Failure::invalid)?)?, None)),
+        let (bucket, url) = match (bucket_url(&address), &self.s3) {
+            (Some(bucket), Some(url)) => (bucket, url.trim().to_owned()),
+            (None, None) if !is_url => return Ok((text(&std::path::absolute(path).map_err(Failure::invalid)?)?, None)),
             _ => {
                 return Err(Failure::invalid(
                     "Name a directory, or write s3://BUCKET/PREFIX and give the service's URL with --s3.",
@@ -65,8 +74,7 @@ impl Destination {
         let ca = self.remote_ca.as_deref().map(cairn_config::file::read_pem).transpose().map_err(Failure::invalid)?;
         let credentials = super::remote::read_credentials(self.credentials.as_deref())?;
         let (region, virtual_hosted) = (self.region.clone(), self.virtual_hosted);
-        let remote = BackupRemote { url, region, virtual_hosted, ca: ca.map(|pem| pem.to_string()), credentials };
-        Ok((format!("{BACKUP_URL_SCHEME}{path}"), Some(remote)))
+        Ok((bucket, Some(BackupRemote { url, region, virtual_hosted, ca: ca.map(|pem| pem.to_string()), credentials })))
     }
 }
 
@@ -104,9 +112,9 @@ impl RunArguments {
 pub enum BackupCommand {
     /// Back up the store while it serves; later runs copy only new data
     ///
-    /// The gateway writes the files, so its user needs write access to a directory. Each run adds a generation, and removes the
-    /// expired ones. A restore also needs the master key. Exits with 3 until that key is exported, and if the backup lacks
-    /// objects whose loss was accepted with `cairn admin loss accept`.
+    /// Without a destination, it runs the scheduled backup now. The gateway writes the files, so its user needs write access to a
+    /// directory. Each run adds a generation, and removes the expired ones. A restore also needs the master key. Exits with 3
+    /// until that key is exported, and if the backup lacks objects whose loss was accepted with `cairn admin loss accept`.
     #[command(mut_arg(Existing::ID, |arg| arg.help("If a backup to this destination is already running, wait for that one")))]
     Create {
         /// What the run does.
@@ -122,7 +130,7 @@ pub enum BackupCommand {
         #[command(flatten)]
         run: RunArguments,
         /// The times of the runs, as a cron expression in UTC
-        #[arg(long, value_name = "EXPRESSION", default_value = "0 2 * * *")]
+        #[arg(long, value_name = "EXPRESSION", default_value = NIGHTLY)]
         cron: String,
     },
     /// Remove the schedule; the backup stays
@@ -167,7 +175,8 @@ async fn start(client: &Client, request: NewBackup, existing: Existing) -> Clien
     match client.call(endpoints::StartBackup(request)).await {
         Err(failure) if existing.is_ignored && failure.code == FailureCode::Exists => {
             let running = client.call(endpoints::GetBackup()).await?;
-            if running.directory == directory { Ok(running) } else { Err(failure) }
+            let scheduled = running.schedule.as_ref().filter(|_| directory.is_empty()).map(|schedule| &schedule.directory);
+            if running.directory == *scheduled.unwrap_or(&directory) { Ok(running) } else { Err(failure) }
         }
         outcome => outcome,
     }

@@ -3,6 +3,7 @@
 pub mod account;
 pub mod audit;
 pub mod backup;
+pub mod backup_restore;
 pub mod bucket;
 pub mod bucket_access;
 mod bucket_create;

@@ -376,7 +376,14 @@ pub(super) fn read_credentials(file: Option<&Path>) -> ClientResult<Credentials>
             ))
         });
     };
-    select(&pairs(&super::read_file(file)?)).map_err(|cause| Failure::invalid(format!("{} {cause}", file.display())))
+    let found = if file.is_dir() {
+        // Kubernetes mounts a Secret as a directory with a file for each key.
+        let read = |name: &str| Ok((name.to_owned(), super::read_file(&file.join(name))?.trim().to_owned()));
+        ["accessKeyID", "secretAccessKey"].into_iter().map(read).collect::<ClientResult<_>>()?
+    } else {
+        pairs(&super::read_file(file)?)
+    };
+    select(&found).map_err(|cause| Failure::invalid(format!("{} {cause}", file.display())))
 }
 
 /// The names and values of a JSON object, an INI file or a list of shell variables.

@@ -1,6 +1,7 @@
 //! The runs of a store's backup. One gateway performs each, and reports to the others in a note, which outlasts a restart.
 
 mod plan;
+pub(crate) mod restore;
 pub(crate) mod schedule;
 mod views;
 
@@ -13,7 +14,9 @@ use cairn_catalog::notes::{LAST_BACKUP, LATEST_BACKUP_RUN, Note, NoteAccess};
 use cairn_catalog::{CatalogError, with_timeout};
 use cairn_disk::{Clock as _, Environment, SystemClock};
 use cairn_jobs::RunEnd;
-use cairn_maintenance::backup::{BackupRun, Source, SourceCatalog, has_saved_keys, record_completion};
+use cairn_maintenance::backup::{
+    BackupRun, Directory, RunOptions, Source, SourceCatalog, Start, has_saved_keys, record_completion,
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -59,6 +62,8 @@ enum Trigger {
         replaces: String,
         attempt: u32,
         is_scheduled: bool,
+        /// Whether it is the first run of a schedule in the configuration, which creates the backup.
+        is_first: bool,
     },
 }
 
@@ -101,6 +106,10 @@ pub(crate) struct Backups {
     /// Held while a run starts.
     starting: tokio::sync::Mutex<()>,
     is_shut_down: AtomicBool,
+    /// Whether it has seen that the schedule in its configuration has had its first run.
+    has_declared_run: AtomicBool,
+    /// Its running or most recent restore.
+    restore: Mutex<Option<Arc<restore::Restore>>>,
 }
 
 impl Backups {
@@ -119,6 +128,9 @@ impl Backups {
     /// Interrupts this gateway's run. The next gateway resumes it.
     pub async fn shut_down(&self) {
         self.is_shut_down.store(true, Ordering::Relaxed);
+        if let Some(restore) = &*self.restore.lock() {
+            restore.control.stop();
+        }
         self.stop_own().await;
     }
 }
@@ -129,7 +141,7 @@ pub async fn backup_status(admin: &Admin) -> ApiResult<(Option<api::Backup>, Opt
     // This is read first, because a run reports its end before it ends.
     let own = admin.backups.own();
     let complete = async { Ok(LAST_BACKUP.load(notes(services)).await.map_err(unavailable)?.1) };
-    let (latest, complete_ms, schedule) = match tokio::try_join!(Latest::load(services), complete, schedule::shown(services)) {
+    let (latest, complete_ms, schedule) = match tokio::try_join!(Latest::load(services), complete, schedule::shown(admin)) {
         Ok(stored) => stored,
         // A command can follow its run through a failover.
         Err(_) if own.as_ref().is_some_and(|own| own.state == BackupState::Running) => return Ok((own, None)),
@@ -150,14 +162,69 @@ pub async fn backup_status(admin: &Admin) -> ApiResult<(Option<api::Backup>, Opt
 
 /// Starts the run that an administrator has asked for.
 pub(crate) async fn create(admin: &Arc<Admin>, request: api::NewBackup) -> ApiResult<api::Backup> {
-    Box::pin(start(admin, Plan::seal(request, admin.services()?).await?, Trigger::Administrator)).await
+    if request.schedule.is_some() {
+        schedule::check_not_declared(admin)?;
+    }
+    Box::pin(start(admin, plan_of(admin, request).await?, Trigger::Administrator)).await
+}
+
+/// A request without a destination gets that of the schedule.
+async fn plan_of(admin: &Admin, request: api::NewBackup) -> ApiResult<Plan> {
+    if !request.directory.is_empty() {
+        return Plan::seal(request, admin.services()?).await;
+    }
+    let mut plan = schedule::plan(admin).await?;
+    let api::NewBackup { keep_seconds, hold_seconds, take_over, schedule, .. } = request;
+    let hold_seconds = hold_seconds.or(plan.request.hold_seconds);
+    let schedule = schedule.or(plan.request.schedule.take());
+    Ok(Plan { request: api::NewBackup { keep_seconds, schedule, hold_seconds, take_over, ..plan.request }, ..plan })
+}
+
+/// Performs `work` on a thread of its own, because the destination's disk may hang.
+async fn on_own_thread(
+    environment: &Environment,
+    work: impl Future<Output = Result<(), String>> + Send + 'static,
+) -> Result<(), String> {
+    let (sender, outcome) = oneshot::channel();
+    let work = cairn_jobs::catch_panic(work);
+    environment.executor.spawn_worker("backup", Box::pin(async move { drop(sender.send(work.await.flatten())) }));
+    outcome.await.unwrap_or_else(|_| Err("its thread could not start".to_owned()))
+}
+
+/// Fails if the scheduled backup at a remote may open only with a retired master key.
+pub(crate) async fn check_current_key_opens(admin: &Admin, current: &str) -> ApiResult<()> {
+    let Some(scheduled) = schedule::shown(admin).await?.filter(|shown| shown.directory.starts_with(api::BACKUP_URL_SCHEME))
+    else {
+        return Ok(());
+    };
+    let latest = Latest::load(admin.services()?).await?.map(|(latest, _)| latest.backup);
+    let contents = latest.filter(|latest| latest.directory == scheduled.directory).and_then(|latest| latest.contents);
+    if contents.is_some_and(|contents| contents.master_keys.iter().any(|id| id == current)) {
+        return Ok(());
+    }
+    let message = format!(
+        "the backup in {} may still need that key. Run `cairn backup create` first. Nothing was changed.",
+        scheduled.directory
+    );
+    Err(ApiError::new(FailureCode::InUse, message))
 }
 
 async fn start(admin: &Arc<Admin>, plan: Plan, trigger: Trigger) -> ApiResult<api::Backup> {
     let services = admin.services()?;
     let environment = Environment::real();
-    let prepared = plan.prepare(services, &environment, matches!(trigger, Trigger::Automatic { .. })).await?;
-    let run = BackupRun::new(environment.clone(), services.first.backend.store(), Arc::clone(&prepared.medium), prepared.options);
+    let prepared = match plan.prepare(services, &environment, matches!(trigger, Trigger::Automatic { is_first: false, .. })).await
+    {
+        Err(error) if matches!(trigger, Trigger::Administrator) => return Err(error),
+        // Nobody would see the error, so it becomes the outcome of a run.
+        prepared => prepared.map_err(|error| error.message),
+    };
+    let (medium, options) = if let Ok(prepared) = &prepared {
+        (Arc::clone(&prepared.medium), prepared.options)
+    } else {
+        let options = RunOptions { start: Start::Continue, hold: Duration::ZERO, keep: None };
+        (Directory::at(Arc::clone(&environment.disk), &plan.request.directory), options)
+    };
+    let run = BackupRun::new(environment.clone(), services.first.backend.store(), medium, options);
     let exists = |directory: &str| {
         ApiError::new(FailureCode::Exists, format!("a backup to {directory} is already running; see `cairn backup status`"))
     };
@@ -173,9 +240,9 @@ async fn start(admin: &Arc<Admin>, plan: Plan, trigger: Trigger) -> ApiResult<ap
     let reported_ms = catalog_time_ms(services).await?;
     let (replaces, attempt, is_scheduled) = match trigger {
         Trigger::Administrator => (None, 1, false),
-        Trigger::Automatic { replaces, attempt, is_scheduled } => (Some(replaces), attempt, is_scheduled),
+        Trigger::Automatic { replaces, attempt, is_scheduled, .. } => (Some(replaces), attempt, is_scheduled),
     };
-    let backup = views::of_run(&run, &plan.0.directory, None);
+    let backup = views::of_run(&run, &plan.request.directory, None);
     let new = Latest { backup: backup.clone(), plan, taken_ms: None, reported_ms, attempt, is_scheduled, is_stopped: false };
     let mut obstacle = String::new();
     let claim = |found: Option<Latest>| {
@@ -195,7 +262,7 @@ async fn start(admin: &Arc<Admin>, plan: Plan, trigger: Trigger) -> ApiResult<ap
     Ok(backup)
 }
 
-/// Performs one run, and reports for it. The run has its own thread, because its disk may hang.
+/// Performs one run, and reports for it.
 struct Supervisor {
     admin: Arc<Admin>,
     run: Arc<BackupRun>,
@@ -214,18 +281,17 @@ fn sources(services: &Services) -> Vec<Source> {
 }
 
 impl Supervisor {
-    async fn perform(self, prepared: Prepared, environment: Environment) -> Result<RunEnd, String> {
+    async fn perform(self, prepared: Result<Prepared, String>, environment: Environment) -> Result<RunEnd, String> {
         let services = self.admin.services().map_err(|error| error.message)?;
         let (admin, run) = (Arc::clone(&self.admin), Arc::clone(&self.run));
-        let work = cairn_jobs::catch_panic(async move {
+        let work = on_own_thread(&environment, async move {
             let services = admin.services().map_err(|error| error.message)?;
-            prepared.check_outside(&admin, services).await?;
+            prepared?.check_outside(&admin, services).await?;
             run.run(&sources(services), Some(&services.history)).await.map_err(|error| error.to_string())
         });
-        let (sender, outcome) = oneshot::channel();
-        environment.executor.spawn_worker("backup", Box::pin(async move { drop(sender.send(work.await.flatten())) }));
         let mut outcome = tokio::select! {
-            outcome = outcome => outcome.unwrap_or_else(|_| Err("its thread could not start".to_owned())),
+            outcome = work => outcome,
+            () = self.run.keep_pace(&services.first.store) => Err(views::STOPPED.to_owned()),
             () = self.report_until_stopped(services) => Err(views::STOPPED.to_owned()),
         };
         if outcome.is_err() && self.admin.backups.is_shut_down.load(Ordering::Relaxed) {

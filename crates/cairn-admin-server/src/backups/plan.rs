@@ -21,7 +21,13 @@ const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
 
 /// A request for a backup. The store key encrypts the secret of its remote (K1).
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Plan(pub NewBackup);
+pub(super) struct Plan {
+    pub request: NewBackup,
+    /// Whether it comes from a gateway's configuration.
+    pub is_declared: bool,
+    /// Why the files in that configuration cannot be read.
+    pub problem: Option<String>,
+}
 
 /// A plan that has passed its checks.
 pub(super) struct Prepared {
@@ -45,12 +51,15 @@ impl Plan {
             key.seal_secret(secret.as_bytes(), &context(&remote.url))?.write(&mut sealed);
             *secret = hex::encode(sealed);
         }
-        Ok(Self(request))
+        Ok(Self { request, is_declared: false, problem: None })
     }
 
-    /// `is_automatic` says that no administrator has asked for this run.
-    pub async fn prepare(&self, services: &Services, environment: &Environment, is_automatic: bool) -> ApiResult<Prepared> {
-        let NewBackup { directory, service, hold_seconds, keep_seconds, take_over, schedule } = &self.0;
+    /// `only_continues` says that no administrator has asked for a new backup.
+    pub async fn prepare(&self, services: &Services, environment: &Environment, only_continues: bool) -> ApiResult<Prepared> {
+        let NewBackup { directory, service, hold_seconds, keep_seconds, take_over, schedule } = &self.request;
+        if let Some(problem) = &self.problem {
+            return Err(ApiError::invalid(problem.clone()));
+        }
         let hold = hold_seconds.map_or(HOLD_DEFAULT, Duration::from_secs);
         if hold.is_zero() || hold > HOLD_MAX {
             return Err(ApiError::invalid("the hold must be from 1 second to 7 days"));
@@ -58,7 +67,7 @@ impl Plan {
         if let Some(cron) = schedule {
             super::schedule::next_after(cron, environment.clock.wall_time().0)?;
         }
-        let start = match (is_automatic, take_over) {
+        let start = match (only_continues, take_over) {
             (true, _) => Start::Continue,
             (false, true) => Start::TakeOver,
             (false, false) => Start::Create,

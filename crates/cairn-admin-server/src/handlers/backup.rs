@@ -16,7 +16,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             backups::backup_status(&context.admin).await?.0.ok_or_else(none)
         })
         .on(async |context, endpoints::StopBackup()| backups::stop(&context.admin).await)
-        .on(async |context, endpoints::UnscheduleBackup()| backups::schedule::remove(context.services()?).await)
+        .on(async |context, endpoints::UnscheduleBackup()| backups::schedule::remove(&context.admin).await)
+        .on(async |context, endpoints::StartRestore(body)| backups::restore::start(&context.admin, &context.author, body).await)
+        .on(async |context, endpoints::GetRestore()| backups::restore::status(&context.admin))
         .on(async |context, endpoints::ExportMasterKeys(_)| export(&context.admin).await)
         .on(async |context, endpoints::RecordMasterKeyExport(body)| {
             let services = context.services()?;

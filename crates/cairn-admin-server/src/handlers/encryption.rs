@@ -189,6 +189,7 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
              then."
         )));
     };
+    crate::backups::check_current_key_opens(admin, &keys.current.to_string()).await?;
     shares.destroy_key(&services.first.store, id).await.map_err(|error| ApiError::unavailable(error.0))?;
     status(admin).await
 }

@@ -72,6 +72,7 @@ fn only_requests_reject_unknown_fields() {
         let is_request = [
             "NewAudit",
             "NewBackup",
+            "NewRestore",
             "NewMigration",
             "NewTenant",
             "NewAccount",

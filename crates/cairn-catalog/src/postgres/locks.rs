@@ -14,8 +14,8 @@ use super::allow_list;
 use super::settings::PostgresSettings;
 use crate::state::Command;
 use crate::{
-    AddLocatorsBatch, ImportKey, ImportedContent, LifecycleTarget, MoveLocatorsBatch, NewContent, SaveImport, SaveNoteEntries,
-    SourceVersion, UploadName,
+    AddLocatorsBatch, ImportKey, ImportedContent, ImportedVersion, LifecycleTarget, MoveLocatorsBatch, NewContent,
+    RestoreVersion, SaveImport, SaveNoteEntries, SourceVersion, UploadName,
 };
 
 /// What a lock protects.
@@ -159,6 +159,18 @@ impl Locks {
         }
     }
 
+    fn import(&mut self, session: SessionId, bucket: BucketId, key: &[u8], version: Option<&ImportedVersion>) {
+        self.bucket(bucket);
+        self.session(session);
+        self.key(bucket, key, false);
+        self.shared(Scope::Zones, &[]);
+        match version.and_then(|version| version.object.as_ref()) {
+            Some((ImportedContent::Whole(content), _)) => self.content(content),
+            Some((ImportedContent::Parts(upload, _), _)) => self.upload(*upload, false),
+            None => {}
+        }
+    }
+
     fn add(&mut self, command: &Command) {
         match command {
             Command::PutVersion(request) => {
@@ -227,15 +239,10 @@ impl Locks {
                 }
             }
             Command::ImportKey(ImportKey { session, change, append }) => {
-                self.bucket(change.bucket);
-                self.session(*session);
-                self.key(change.bucket, change.key.as_bytes(), false);
-                self.shared(Scope::Zones, &[]);
-                match append.as_ref().and_then(|version| version.object.as_ref()) {
-                    Some((ImportedContent::Whole(content), _)) => self.content(content),
-                    Some((ImportedContent::Parts(upload, _), _)) => self.upload(*upload, false),
-                    None => {}
-                }
+                self.import(*session, change.bucket, change.key.as_bytes(), append.as_ref());
+            }
+            Command::RestoreVersion(RestoreVersion { session, row, version }) => {
+                self.import(*session, row.bucket, row.key.as_bytes(), Some(version));
             }
             Command::SaveImport(SaveImport { bucket, .. }) | Command::ForgetImport(bucket) => {
                 self.exclusive(Scope::Import, &bucket.0.to_be_bytes());

@@ -18,7 +18,7 @@ use crate::state::uploads::read_upload_id;
 use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, metering, notes, subscribers, tables};
 use crate::{
     ApplyLifecycle, GetVersion, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, ListPosition, ListScope,
-    ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SourceVersion, UploadName, VersionPosition,
+    ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SavedRow, SourceVersion, UploadName, VersionPosition,
 };
 use crate::{EntitySelection, FindEntities, ListAccessKeys, ListAfter, ListBuckets, ListStoreSettings, SearchTenants};
 
@@ -217,6 +217,15 @@ impl Prefetch {
         }
     }
 
+    fn saved_row(&mut self, SavedRow { bucket, key, id, sequence, .. }: &SavedRow) {
+        self.point(tables::BUCKETS, tables::bucket_key(*bucket));
+        self.imported_keys(*bucket, []);
+        self.current(*bucket, key);
+        self.version(*bucket, key, *id);
+        self.point(tables::NONCURRENT, tables::noncurrent_key(*bucket, key.as_bytes(), *sequence));
+        self.with_prefix(tables::NONCURRENT, &tables::rows_of_key(*bucket, key.as_bytes()), 2);
+    }
+
     fn source(&mut self, source: &SourceVersion) {
         self.current(source.bucket, &source.key);
         if source.version_id == VersionId::Null {
@@ -328,6 +337,15 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
                 all.version(change.bucket, &change.key, *id);
             }
             if let Some((ImportedContent::Whole(content), _)) = append.as_ref().and_then(|version| version.object.as_ref()) {
+                all.content(content);
+            }
+        }
+        Command::RestoreVersion(request) => {
+            all.bucket(request.row.bucket);
+            all.session(request.session);
+            all.saved_row(&request.row);
+            all.meta(tables::META_SEQUENCE);
+            if let Some((ImportedContent::Whole(content), _)) = &request.version.object {
                 all.content(content);
             }
         }
@@ -521,6 +539,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             }
         }
         Query::ImportedKeys((bucket, keys)) => all.imported_keys(*bucket, keys),
+        Query::PlaceSavedRow(row) => all.saved_row(row),
         Query::ListImportedKeys(request) => {
             let (table, from, to) = imports::range_of(request);
             let limit = i64::from(request.limit.clamp(1, limits.page_length_max)) + 1;

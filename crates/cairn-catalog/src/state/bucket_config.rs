@@ -3,23 +3,17 @@
 //! Format 1 kept tags and CORS in tables of their own. Such a row moves when it is next written.
 
 use cairn_types::BucketId;
-use cairn_types::records::{BucketConfig, BucketConfigChange, BucketTagsRecord, CorsRecord, OfBucket, Registered};
+use cairn_types::records::{BucketConfig, BucketConfigChange};
 
-use super::reader::{StateReader, Table, rows_with_prefix};
-use super::tables::{BUCKET_CONFIG, BUCKET_CORS, BUCKET_TAGS, bucket_config_key, bucket_key, read_bucket_config_key};
+use super::reader::{StateReader, rows_with_prefix};
+use super::tables::{BUCKET_CONFIG, FORMAT_1_CONFIG, bucket_config_key, bucket_key, read_bucket_config_key};
 use super::transaction::Transaction;
 use super::{imports, lifecycle, subscribers};
 use crate::{BUCKET_CONFIG_LENGTH_MAX, CatalogError, CatalogResult};
 
-/// Kind numbers and their tables in format 1.
-const FORMAT_1_TABLES: [(u8, Table); 2] = [
-    (<BucketTagsRecord as Registered<OfBucket>>::KIND.number, BUCKET_TAGS),
-    (<CorsRecord as Registered<OfBucket>>::KIND.number, BUCKET_CORS),
-];
-
 pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResult<BucketConfig> {
     let key = bucket_key(bucket);
-    let old = FORMAT_1_TABLES.into_iter().filter_map(|(kind, table)| {
+    let old = FORMAT_1_CONFIG.into_iter().filter_map(|(kind, table)| {
         let row = reader.get(table, &key).transpose()?;
         Some(row.map(|value| (kind, value)))
     });
@@ -53,7 +47,7 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
         _ => {}
     }
     let key = bucket_config_key(bucket, kind.number);
-    if let Some((_, old_table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {
+    if let Some((_, old_table)) = FORMAT_1_CONFIG.into_iter().find(|(number, _)| *number == kind.number) {
         transaction.delete(old_table, bucket_key(bucket));
     }
     match value {
@@ -72,7 +66,7 @@ pub(super) fn delete_all(transaction: &mut Transaction<'_>, bucket: BucketId) ->
         }
         transaction.delete(BUCKET_CONFIG, key);
     }
-    for (_, table) in FORMAT_1_TABLES {
+    for (_, table) in FORMAT_1_CONFIG {
         transaction.delete(table, bucket_key(bucket));
     }
     Ok(())

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     AclRecord, AttributeChange, BucketRecord, ImportPhase, ImportProgress, ImportRecord, ImportedKeyRecord, MarkerRecord,
-    OfBucket, Registered, VersionDetails, VersionRecord, VersionSummary, Versioning,
+    ObjectLock, OfBucket, Registered, VersionDetails, VersionRecord, VersionRow, VersionSummary, Versioning,
 };
 use cairn_types::{BucketId, ObjectKey, SessionId, VersionId};
 
@@ -152,9 +152,10 @@ fn append_version(
     bucket: BucketId,
     settings: &BucketRecord,
     key: &ObjectKey,
-    ImportedVersion { id, last_modified, object }: ImportedVersion,
+    version: ImportedVersion,
 ) -> CatalogResult<()> {
-    if settings.versioning == Versioning::Unversioned && (id != VersionId::Null || object.is_none()) {
+    let id = version.id;
+    if settings.versioning == Versioning::Unversioned && (id != VersionId::Null || version.object.is_none()) {
         return Err(CatalogError::BucketState("the source has enabled versioning since its configuration was read"));
     }
     if derived_sequence(bucket, key.as_bytes(), id).is_some() {
@@ -169,16 +170,30 @@ fn append_version(
     if let Some(stored) = current {
         versions::demote(transaction, bucket, key.as_bytes(), &stored)?;
     }
-    let now = transaction.now();
     let sequence = transaction.next_sequence()?;
-    if id != VersionId::Null {
+    match imported_row(transaction, session, bucket, key, sequence, version)? {
+        (VersionRow::Marker(marker), _) => versions::insert_marker(transaction, bucket, key.as_bytes(), marker),
+        (VersionRow::Version(version), lock) => versions::insert_current(transaction, bucket, key.as_bytes(), version, lock),
+    }
+}
+
+/// Commits the data of a version that has its own ID and date. The caller must insert the returned row, with the returned lock.
+pub(super) fn imported_row(
+    transaction: &mut Transaction<'_>,
+    session: SessionId,
+    bucket: BucketId,
+    key: &ObjectKey,
+    sequence: u64,
+    ImportedVersion { id, last_modified, object }: ImportedVersion,
+) -> CatalogResult<(VersionRow, Option<ObjectLock>)> {
+    let now = transaction.now();
+    if id != VersionId::Null && derived_sequence(bucket, key.as_bytes(), id).is_none() {
         transaction.put(FOREIGN_IDS, foreign_id_key(bucket, key.as_bytes(), id), number_value(sequence));
     }
     // Retention and lifecycle measure from the creation, so the version keeps its age in both clocks (T1).
     let created = now.catalog.before(now.wall.since(last_modified));
     let Some((content, VersionAttributes { etag, checksum, mut metadata, tags, storage_class, lock })) = object else {
-        let marker = MarkerRecord { sequence, id, last_modified, created };
-        return versions::insert_marker(transaction, bucket, key.as_bytes(), marker);
+        return Ok((VersionRow::Marker(MarkerRecord { sequence, id, last_modified, created }), None));
     };
     let (body, length) = match content {
         ImportedContent::Whole(content) => {
@@ -195,8 +210,7 @@ fn append_version(
         }
     };
     let summary = VersionSummary { sequence, id, last_modified, created, length, etag, checksum, storage_class };
-    let version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
-    versions::insert_current(transaction, bucket, key.as_bytes(), version, lock)
+    Ok((VersionRow::Version(VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } }), lock))
 }
 
 /// See [`crate::Catalog::imported_keys`].

@@ -34,6 +34,7 @@ mod operations;
 pub(crate) mod queries;
 pub(crate) mod quota;
 pub mod reader;
+mod restores;
 mod row;
 mod sessions;
 mod set_aside;

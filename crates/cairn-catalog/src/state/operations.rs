@@ -20,7 +20,7 @@ use super::reader::StateReader;
 use super::tables::META_EPOCH;
 use super::transaction::{Transaction, meta};
 use super::{blobs, changes, conversion, directory, entities, history, imports, inventory, lifecycle, listing, metering};
-use super::{migration, notes, queries, sessions, set_aside, store_settings, upgrade, uploads, versions, zones};
+use super::{migration, notes, queries, restores, sessions, set_aside, store_settings, upgrade, uploads, versions, zones};
 #[allow(clippy::wildcard_imports, reason = "this module names the whole API")]
 use crate::api::*;
 use crate::catalog::wrong_variant;
@@ -140,11 +140,15 @@ declare_commands! {
         pub configure_bucket = ConfigureBucket(request: ConfigureBucket) -> BucketRecord
             => directory::configure_bucket(transaction, request);
 
-        // Imports. Only an import writes versions whose ids and dates it chooses.
+        // Imports and restores. Only they write versions whose ids and dates they choose.
 
         /// Changes one key of an importing bucket, and returns the key's new record. Errors:
         /// [`crate::CatalogError::PreconditionFailed`] (I2), [`crate::CatalogError::BucketState`].
         pub import_key = ImportKey(request: ImportKey) -> Option<ImportedKeyRecord> => imports::import_key(transaction, request);
+
+        /// Inserts a version or delete marker of a backup where [`Catalog::place_saved_row`] allows it (S11). A bucket without
+        /// Object Lock gets it without its lock. Errors: [`crate::CatalogError::PreconditionFailed`], `BucketState`.
+        pub restore_version = RestoreVersion(request: RestoreVersion) -> () => restores::restore(transaction, request);
     }
 
     // The changes that have no author. These are methods of `Catalog`.
@@ -157,7 +161,7 @@ declare_commands! {
         pub apply_lifecycle = ApplyLifecycle(request: ApplyLifecycle) -> LifecycleApplied
             => lifecycle::apply(transaction, request);
 
-        // Imports. Only an import writes versions whose ids and dates it chooses.
+        // Imports.
 
         /// Replaces an import's progress. Errors: [`crate::CatalogError::PreconditionFailed`].
         pub save_import = SaveImport(request: SaveImport) -> () => imports::save(transaction, &request);
@@ -436,11 +440,15 @@ declare_queries! {
         pub scan_lifecycle = ScanLifecycle(request: ScanLifecycle) -> LifecycleScan
             [class: Background, is_point_read: false] => lifecycle::scan::run(reader, current_time(reader, now)?, &request);
 
-        // Imports. Only an import writes versions whose ids and dates it chooses.
+        // Imports and restores.
 
         /// Reads a bucket's phase and the records of some keys, in one snapshot.
         pub imported_keys = ImportedKeys(bucket: BucketId, keys: Vec<ObjectKey>) -> ImportedKeys
             [class: Objects, is_point_read: keys.len() <= POINTS_MAX] => imports::find(reader, bucket, &keys);
+
+        /// Says what [`Commits::restore_version`] would do with a row of a backup.
+        pub place_saved_row = PlaceSavedRow(row: SavedRow) -> PlacedRow
+            [class: Objects, is_point_read: true] => restores::place(reader, &row);
 
         /// Lists a bucket's key records by key.
         pub list_imported_keys = ListImportedKeys(request: ListImportedKeys) -> Page<(ObjectKey, ImportedKeyRecord)>

@@ -2,6 +2,8 @@
 //!
 //! Table numbers and names are stored and never change. A new table also needs a `CREATE TABLE` in `postgres/schema`.
 
+use cairn_types::records::{BucketTagsRecord, CorsRecord, OfBucket, Registered};
+
 pub use super::keys::*;
 use super::row::Table;
 
@@ -170,6 +172,12 @@ tables! {
     /// `name` → a number of the whole catalog. A migration raises the target's counters and format instead of copying them.
     META = 26, Meta, Local;
 }
+
+/// The kinds of bucket configuration that have their own tables in format 1.
+pub const FORMAT_1_CONFIG: [(u8, Table); 2] = [
+    (<BucketTagsRecord as Registered<OfBucket>>::KIND.number, BUCKET_TAGS),
+    (<CorsRecord as Registered<OfBucket>>::KIND.number, BUCKET_CORS),
+];
 
 /// In [`META`]: the highest number assigned to a version, part, inline body, manifest, upload, bucket or tenant.
 pub const META_SEQUENCE: &[u8] = b"sequence";

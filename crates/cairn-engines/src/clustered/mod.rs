@@ -20,7 +20,7 @@ mod takeover;
 mod volume_servers;
 mod wal_switch;
 
-pub use identity::record_master_key;
+pub use identity::{peek as peek_store, record_master_key};
 pub use takeover::take_over;
 
 use std::sync::Arc;

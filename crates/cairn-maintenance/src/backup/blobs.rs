@@ -14,7 +14,7 @@ use cairn_types::records::{BlobContent, BlobRecord};
 use cairn_types::{BlobId, ChunkId};
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::catalog::CatalogReader;
 use super::create::{BackupRun, Gap, Shortfall};
@@ -30,6 +30,26 @@ const GROUP_BYTES_MAX: u64 = 1 << 30;
 /// The memory of the largest chunk, in MiB. A copy to a remote also holds the encrypted chunk, and a part of an upload.
 const CHUNK_MIB: usize = 8;
 const BUFFERS_OF_COPY: usize = 3;
+
+/// Limits the memory of the blobs that are copied concurrently.
+pub(super) struct CopyMemory {
+    /// Has a permit for each MiB.
+    free: Semaphore,
+    mib: usize,
+}
+
+impl CopyMemory {
+    pub fn of(store: &Store) -> Self {
+        let mib = store.config().replicator.copies_at_once * CHUNK_MIB;
+        Self { free: Semaphore::new(mib), mib }
+    }
+
+    /// Waits until a copy of this many bytes may start.
+    pub async fn reserve(&self, length: u64) -> Option<SemaphorePermit<'_>> {
+        let mib = ((length >> 20) as usize + 1).min(CHUNK_MIB) * BUFFERS_OF_COPY;
+        self.free.acquire_many(mib.min(self.mib) as u32).await.ok()
+    }
+}
 
 /// Calls `found` with the blob, the name and the length of each finished or unfinished blob file.
 pub(super) async fn list_blobs(files: &Destination, mut found: impl FnMut(BlobId, String, u64)) -> BackupResult<()> {
@@ -96,9 +116,7 @@ pub(super) struct Copier<'a> {
     shortfall: Mutex<Shortfall>,
     /// Only the first chunk that stays unavailable is waited for, or a large outage would take days to fail the run.
     may_retry: AtomicBool,
-    /// Has a permit for each MiB that copies may hold.
-    memory: Semaphore,
-    memory_mib: usize,
+    memory: CopyMemory,
 }
 
 impl<'a> Copier<'a> {
@@ -118,9 +136,8 @@ impl<'a> Copier<'a> {
         }
         let mut known = BTreeMap::new();
         list_blobs(files, |id, name, length| known.extend((!is_unfinished(&name)).then_some((id, length)))).await?;
-        let memory_mib = store.config().replicator.copies_at_once * CHUNK_MIB;
-        let (shortfall, may_retry, memory) = (Mutex::new(shortfall), AtomicBool::new(true), Semaphore::new(memory_mib));
-        let copier = Self { run, store, files, losses, outdated, known, shortfall, may_retry, memory, memory_mib };
+        let (shortfall, may_retry, memory) = (Mutex::new(shortfall), AtomicBool::new(true), CopyMemory::of(store));
+        let copier = Self { run, store, files, losses, outdated, known, shortfall, may_retry, memory };
         copier.copy_missing(manifest).await?;
         // This includes the names that an interrupted run did not sync.
         for directory in &directories {
@@ -135,7 +152,7 @@ impl<'a> Copier<'a> {
         let mut group = Vec::new();
         let mut group_bytes = 0;
         while let Some(page) = catalog.next_page_of(tables::BLOBS).await? {
-            self.run.check_stop()?;
+            self.run.proceed().await?;
             for (key, value) in page.rows {
                 let id = tables::read_blob_key(&key)?;
                 let content = BlobRecord::decode(&value)?.content;
@@ -182,8 +199,7 @@ impl<'a> Copier<'a> {
     /// Writes a blob's file. It has every chunk that is intact in the file that it replaces (S6).
     async fn copy(&self, blob: BlobId, content: BlobContent) -> BackupResult<Unpublished> {
         let run = self.run;
-        let mib = ((content.length() >> 20) as usize + 1).min(CHUNK_MIB) * BUFFERS_OF_COPY;
-        let _memory = self.memory.acquire_many(mib.min(self.memory_mib) as u32).await;
+        let _memory = self.memory.reserve(content.length()).await;
         let name = blob_name(blob);
         let mut writer = RecordWriter::create(self.files, run.store_id, &name).await?;
         let mut earlier = EarlierFile::default();
@@ -192,7 +208,7 @@ impl<'a> Copier<'a> {
         }
         let mut is_copied = false;
         for (ordinal, chunk) in (0..).zip(&content.chunks) {
-            run.check_stop()?;
+            run.proceed().await?;
             let id = ChunkId { blob, ordinal };
             let length = u64::from(chunk.data_length);
             let saved = earlier.next_chunk(chunk.data_length).await;

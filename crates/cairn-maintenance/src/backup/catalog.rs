@@ -118,7 +118,7 @@ impl<'a> CatalogWriter<'a> {
 type ReadPiece = BackupResult<(Option<Page>, Records)>;
 
 /// Reads the file of a piece. With `skips_damage`, a corrupt page of inline bodies gives `None`.
-async fn read_piece(destination: &Destination, store: StoreId, piece: Piece, skips_damage: bool) -> ReadPiece {
+pub(super) async fn read_piece(destination: &Destination, store: StoreId, piece: Piece, skips_damage: bool) -> ReadPiece {
     let mut file = Records::open(destination, store, &piece.file_name()).await?;
     let page = file.next_page(skips_damage).await?;
     if page.is_some() {

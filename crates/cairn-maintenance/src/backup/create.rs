@@ -153,6 +153,8 @@ pub struct BackupRun {
     pub(super) progress: Mutex<BackupProgress>,
     /// When the hold ends, while the run has one.
     held_until: Mutex<Option<Instant>>,
+    /// When the latest pause for the clients ends.
+    pub(super) paused_until: Mutex<Option<Instant>>,
     /// A stop makes the backup fail at its next chunk or page.
     pub control: Run,
 }
@@ -162,8 +164,8 @@ impl BackupRun {
     #[must_use]
     pub fn new(environment: Environment, store_id: StoreId, medium: Arc<dyn Medium>, options: RunOptions) -> Self {
         let id = environment.random.next_u64();
-        let (progress, held_until) = Default::default();
-        Self { store_id, id, environment, medium, options, progress, held_until, control: Run::new("backup") }
+        let (progress, held_until, paused_until) = Default::default();
+        Self { store_id, id, environment, medium, options, progress, held_until, paused_until, control: Run::new("backup") }
     }
 
     /// The random number that identifies this run.

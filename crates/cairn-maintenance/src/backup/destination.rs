@@ -87,9 +87,10 @@ impl Destination {
         if ids.is_empty() {
             return Ok(None);
         }
-        let mut error = self.refused(&format!(
-            "is encrypted, and needs master key {}. To read it, set --master-key-file to a file with that key. To back up a \
+        let mut error = BackupError::MissingKey(format!(
+            "{} is encrypted, and needs master key {}. To read it, set --master-key-file to a file with that key. To back up a \
              store without that key, name a new prefix",
+            self.locate("").display(),
             ids.join(" or ")
         ));
         let Some(keys) = keys else { return Err(error) };

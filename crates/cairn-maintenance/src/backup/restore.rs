@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{MIGRATION, MigrationMark};
@@ -20,6 +21,7 @@ use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, Layout, QueueRecord, StorageClassRecord, UsageRecord};
 use cairn_types::{BucketId, CatalogTime, ChunkId, StoreFormat, ZoneIndex};
 use futures::StreamExt;
+use tokio::time::Instant;
 
 use super::catalog::CatalogReader;
 use super::destination::Destination;
@@ -32,8 +34,10 @@ use crate::migration::PendingRows;
 
 /// The number of blobs that are restored concurrently. Each has one chunk in memory.
 const BLOB_CONCURRENCY: usize = 16;
+/// How long a restore waits for SeaweedFS clusters, which a new installation starts at the same time.
+const CLUSTERS_START_MAX: Duration = Duration::from_mins(30);
 /// How far the restored store's counters skip ahead. Clients may hold version IDs that were assigned after the backup.
-const MARGINS: AssignedNumbers = AssignedNumbers { sequence: 1 << 32, session: 1 << 20 };
+pub(super) const MARGINS: AssignedNumbers = AssignedNumbers { sequence: 1 << 32, session: 1 << 20 };
 
 /// The problems that a verification or a restore has found in a backup.
 #[derive(Debug, Default)]
@@ -54,16 +58,16 @@ struct ReadRow {
 
 /// One generation of a backup.
 pub struct Backup {
-    destination: Destination,
+    pub(super) destination: Destination,
     /// What it holds.
     pub manifest: Manifest,
 }
 
 /// A store that is being filled, and the session that must commit the chunks (S2).
 #[derive(Clone, Copy)]
-struct Target<'a> {
-    store: &'a Store,
-    session: &'a WriterSession,
+pub(super) struct Target<'a> {
+    pub store: &'a Store,
+    pub session: &'a WriterSession,
 }
 
 impl Backup {
@@ -99,7 +103,7 @@ impl Backup {
     pub fn select_keys(&self, keys: &KeyRing) -> BackupResult<Vec<MasterKey>> {
         let select = |id: &String| {
             keys.keys().find(|key| key.id().to_string() == *id).cloned().ok_or_else(|| {
-                BackupError::Refused(format!(
+                BackupError::MissingKey(format!(
                     "the backup needs master key {id}, which is not in the master key file. Use a file that `cairn admin \
                      master-key export FILE` wrote for this store while it had that key, or select an earlier --generation"
                 ))
@@ -221,10 +225,16 @@ impl Backup {
 async fn prepare(store: &Store, manifest: &Manifest) -> BackupResult<()> {
     let storage = store.storage();
     let mut retries = storage.retry_budget();
+    let began = Instant::now();
     while ZoneIndex::ALL.into_iter().any(|zone| storage.replicator().zones().incarnation(zone).is_none()) {
-        if !retries.pause().await {
+        if retries.pause().await {
+            continue;
+        }
+        if !storage.catalog().is_shared() || began.elapsed() > CLUSTERS_START_MAX {
             return Err(BackupError::Refused("a restore needs all three zones, and one cannot be opened".to_owned()));
         }
+        tracing::warn!("the restore waits for all three zones");
+        retries = storage.retry_budget();
     }
     if storage.catalog().is_shared() {
         // Catalog time must not go back (T1). An embedded store starts with a clock that resumes at the backup's.
@@ -398,7 +408,7 @@ async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], 
 }
 
 /// Commits rows, in as many commits as their size requires.
-async fn import(Target { store, session }: Target<'_>, rows: Vec<ImportedRow>) -> BackupResult<()> {
+pub(super) async fn import(Target { store, session }: Target<'_>, rows: Vec<ImportedRow>) -> BackupResult<()> {
     let mut rows = rows.into_iter().peekable();
     let mut pending = PendingRows::default();
     while let Some(row) = rows.next() {

@@ -112,7 +112,7 @@ impl<'a> RowWriter<'a> {
     }
 
     async fn append(&mut self, table: Table, rows: Vec<(Bytes, Bytes)>) -> BackupResult<()> {
-        self.run.check_stop()?;
+        self.run.proceed().await?;
         let WrittenRows { manifest, keys, .. } = &mut self.written;
         let mut page = Page { table, rows: Vec::new() };
         for (key, mut value) in rows {

@@ -9,6 +9,7 @@ pub(crate) mod parts;
 pub(crate) mod purge;
 mod read;
 pub(crate) mod reaper;
+pub(crate) mod restore;
 pub(crate) mod rewind;
 pub(crate) mod trash;
 mod write;

@@ -24,10 +24,10 @@ use crate::master_key::{KeyFile, unwrap_once};
 #[derive(Debug, Clone, Args)]
 pub struct Selection {
     #[command(flatten)]
-    destination: Destination,
+    pub destination: Destination,
     /// The generation, as `cairn backup list DESTINATION` numbers it [default: the newest]
     #[arg(long, value_name = "COUNT", value_parser = cairn_config::value::count_in(0..=u64::MAX))]
-    generation: Option<u64>,
+    pub generation: Option<u64>,
 }
 
 /// A generation, and what the master key file has for it.
@@ -41,10 +41,12 @@ pub struct Opened {
     pub file: FileKeys,
 }
 
-fn medium(destination: &Destination) -> ClientResult<Arc<dyn Medium>> {
+pub fn medium(destination: &Destination) -> ClientResult<Arc<dyn Medium>> {
     let environment = Environment::real();
     Ok(match destination.resolve()? {
-        (address, Some(remote)) => Arc::new(BackupBucket::new(&address, &remote, &environment).map_err(Failure::invalid)?),
+        (address, Some(remote)) => {
+            Arc::new(BackupBucket::new(&address, &remote, &environment).map_err(Failure::invalid)?.patient())
+        }
         (path, None) => Directory::at(environment.disk, path),
     })
 }

@@ -25,7 +25,9 @@ const HOST_PATHS: &[&str] = &[
     "packaging/",
     "charts/cairn/files/log_queue.py",
     "docs/getting-started/three-datacentres.md",
-    "docs/operations/hosts",
+    "docs/operations/backup-and-restore.md",
+    "docs/operations/clustered-backup.md",
+    "docs/operations/hosts.md",
     "docs/operations/recover-hosts.md",
     "tests/cluster/hosts/",
     "xtask/src/e2e/hosts.rs",
@@ -88,6 +90,22 @@ pub const STEPS: &[Step] = &[
         ],
         seconds: 600,
         cpu_seconds: 400,
+        ..LAB
+    },
+    Step {
+        name: "lab-backup",
+        what: "a backup to MinIO survives a failover under load, and restores the destroyed store in both modes",
+        paths: &[
+            "crates/cairn-maintenance/src/backup",
+            "crates/cairn-admin-server/src/backups/",
+            "crates/cairn-remote/src/backups.rs",
+            "crates/cairn/src/backup",
+            "xtask/src/lab/suite/backup.rs",
+            "tests/cluster/backup_oracle.py",
+            "tests/cluster/lab/backup.py",
+        ],
+        seconds: 200,
+        cpu_seconds: 220,
         ..LAB
     },
     Step {
@@ -238,6 +256,15 @@ pub const STEPS: &[Step] = &[
         ..HOSTS
     },
     Step {
+        name: "hosts-store-backup",
+        what: "three hosts back up the whole store, and empty hosts restore it with only its address and the master key",
+        tier: Tier::Release,
+        seconds: 600,
+        cpu_seconds: 500,
+        run: |context| hosts::run(context, "cluster/hosts/test_store_backup.py"),
+        ..HOSTS
+    },
+    Step {
         name: "hosts-upgrade",
         what: "hosts are upgraded from the latest release and rolled back as documented, and no request fails",
         tier: Tier::Release,
@@ -272,7 +299,7 @@ pub const STEPS: &[Step] = &[
             "charts/cairn/",
             "crates/cairn-operator/src/",
             "Dockerfile",
-            "docs/operations/kubernetes-backup.md",
+            "docs/operations/backup-and-restore.md",
             "docs/operations/recover-kubernetes.md",
             "tests/cluster/kubernetes/",
             "xtask/src/e2e/pods.rs",

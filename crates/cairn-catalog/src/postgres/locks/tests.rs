@@ -25,6 +25,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         Command::ImportRows(request) => Some(request.session),
         Command::ConvertBlob(request) => Some(request.session),
         Command::ImportKey(request) => Some(request.session),
+        Command::RestoreVersion(request) => Some(request.session),
         // Releases a lease, and commits nothing on behalf of the session.
         Command::ReleaseLease(_)
         | Command::ChangeVersion(_)

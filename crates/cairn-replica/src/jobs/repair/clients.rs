@@ -1,5 +1,6 @@
 //! Compares the latency of this gateway's clients with their latency while repair was not above its floor (ADR 92). No I/O.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -121,12 +122,19 @@ struct Assessment {
 pub struct ClientLatency {
     classes: [Mutex<Class>; CLASS_COUNT],
     last: Mutex<Assessment>,
+    operations: AtomicU64,
 }
 
 impl ClientLatency {
     /// Records an operation that has ended.
     pub fn record(&self, operation: ClientOperation, took: Duration) {
         self.classes[operation.class()].lock().record(took);
+        self.operations.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of operations that have ended since the gateway started.
+    pub fn operations(&self) -> u64 {
+        self.operations.load(Ordering::Relaxed)
     }
 
     /// The pressure in the last interval. Each catalog database has its own job, and all of them get the same result during the

@@ -136,7 +136,7 @@ impl Site {
     /// Another machine with empty zones, whose administrator has this store's master key.
     pub fn restore_target(&mut self) -> Self {
         let mut target = Self::empty(self.random.random(), Stored::Copies, self.subject);
-        target.key = self.key.clone();
+        target.key.clone_from(&self.key);
         target.wall = self.wall;
         target
     }
