@@ -2,7 +2,6 @@
 
 import json
 import random
-import urllib.error
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -99,6 +98,11 @@ class Parts(GatewayTest):
         s3 = self.tenant("acme")
         self.furnish(s3)
         self.admin("bucket publish plain --tenant acme --all")
+
+        def read_anonymously() -> str:
+            return http_get(f"{self.url}/{self.gateway.admin('bucket show plain --tenant acme')['alias']}/b")
+
+        assert read_anonymously() == "b"
         original = {bucket: snapshot(s3, bucket) for bucket in ["plain", "locked"]}
         self.admin("master-key confirm-backup")
         self.backup("create backup")
@@ -127,6 +131,10 @@ class Parts(GatewayTest):
         s3.delete_object(Bucket="locked", Key="kept", VersionId=newer)
         assert snapshot(s3, "locked") == original["locked"]
 
+        trashed = self.gateway.admin("bucket delete plain --tenant acme")["id"]
+        assert "is in the trash" in self.backup("restore backup --tenant acme --bucket plain --apply", 3)
+        self.admin(f"trash restore {trashed}")
+
         # Deleted buckets return without their public access and their lifecycle rules.
         for bucket in original:
             empty(s3, bucket)
@@ -138,12 +146,13 @@ class Parts(GatewayTest):
         assert error_of(lambda: s3.get_bucket_lifecycle_configuration(Bucket="plain"))[0] == 404
         shown = self.gateway.admin("bucket show plain --tenant acme")
         assert not shown["public"] and shown["usage"]["objects"] == len(original["plain"])
-        with pytest.raises(urllib.error.HTTPError, match="40[34]"):
-            http_get(f"{self.url}/{shown['alias']}/b")
+        assert read_anonymously() == ""
 
-        self.admin("bucket delete plain --tenant acme")
-        assert "is in the trash" in self.backup("restore backup --tenant acme --bucket plain --apply", 3)
+        # A bucket that was created again without its versioning would lose the older versions unnoticed.
         other = self.tenant("successor")
+        other.create_bucket(Bucket="locked")
+        assert "it had versioning" in self.backup("restore backup --tenant acme --bucket locked --to-tenant successor --apply", 3)
+        other.delete_bucket(Bucket="locked")
         self.restore("--tenant acme --to-tenant successor")
         assert {bucket: snapshot(other, bucket).keys() for bucket in original} == {
             name: seen.keys() for name, seen in original.items()
