@@ -61,7 +61,7 @@ def test_lost_hosts() -> None:
 
     reviewed = re.search(r"cairn admin catalog reviewed .*", GENEVA.run(block("backup-status")))
     assert reviewed, "a restored store awaits a review"
-    GENEVA.run(f"sudo {reviewed[0]} --config /etc/cairn/cairn.toml")
+    GENEVA.run(f"sudo {reviewed[0]}")
     assert not catalog(GENEVA)["mayLack"]
     GLAND.run_until_success(block("back-up-store"))
     assert GLAND.run("sudo stat -c '%U:%G %a' /etc/cairn/gateway/backup-credentials").split() == ["root:cairn", "640"]
