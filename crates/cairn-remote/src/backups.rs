@@ -18,8 +18,9 @@ use http::{HeaderMap, Method, StatusCode};
 use crate::client::{S3Client, TcpNetwork, VIRTUAL_HOST, s3_url};
 use crate::{RemoteError, RemoteResult};
 
-/// The size of each part of a large file. Some services require equal parts.
-const PART_BYTES: usize = 8 << 20;
+/// The size of each part of a large file. Some services require equal parts. The extra bytes let the blob of a client's part of
+/// 8 MiB, which is the usual size, fit into one request.
+const PART_BYTES: usize = (8 << 20) + (16 << 10);
 /// The most bytes of a response that holds a document.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 const LISTED_MAX: usize = 1000;

@@ -21,7 +21,7 @@ use super::cases::{self, KIB, MIB};
 use super::peers::{ACCESS_KEY_ID, Peer, SECRET_ACCESS_KEY, Service};
 use super::report::{median, shown};
 use super::subject::Endpoint as _;
-use super::{Arguments, conclude, fresh_scratch, machine};
+use super::{Arguments, conclude, fresh_scratch, machine, page_cache};
 use crate::process::{self, Running, Streams};
 use crate::steps::Context;
 use crate::{clock, provision};
@@ -360,9 +360,11 @@ impl<'run, 'context> Bench<'run, 'context> {
         Running::start(&mut command, Streams::to_log(&self.context.log)?)
     }
 
-    /// Runs a command once both services are idle.
+    /// Runs a command once both services are idle. It reads from the disk, or the second reader would profit from the first.
     fn timed(&mut self, what: &str, command: Command) -> anyhow::Result<Timed> {
         self.settle()?;
+        page_cache::evict_all(self.cairn.directory())?;
+        page_cache::evict_all(self.minio.directory())?;
         let before = self.cairn.resident_bytes()?;
         let mut peak_bytes = before.current;
         let began = clock::now();

@@ -215,6 +215,8 @@ impl<'a> Copier<'a> {
             let read = if saved.is_none() || self.is_outdated(blob) { Some(self.read(id).await?) } else { None };
             match (read, saved) {
                 (Some(Ok(data)), _) => {
+                    // The upload costs more than the read, and a pause may have begun meanwhile.
+                    run.proceed().await?;
                     writer.append(data).await?;
                     run.progress.lock().bytes_copied += length;
                     is_copied = true;

@@ -14,7 +14,6 @@ const PERIOD: Duration = Duration::from_secs(5);
 const LOSS_MAX: f64 = 0.1;
 /// The shares of a period in which the run works. The pause that remains must be long enough to measure a rate.
 const SHARE_MIN: f64 = 0.1;
-const SHARE_FIRST: f64 = 0.2;
 const SHARE_MAX: f64 = 0.8;
 /// The clients count as idle once no operation has ended for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(20);
@@ -41,8 +40,9 @@ impl BackupRun {
             sleep(duration).await;
             f64::from((operations() - before) as u32) / began.elapsed().as_secs_f64()
         };
-        let mut share = SHARE_FIRST;
-        let mut average_loss = None;
+        // The run assumes the worst at first.
+        let mut share = SHARE_MIN;
+        let mut average_loss = 1.0;
         let mut last_active = None;
         while self.control.duration() < self.options.hold / 2 {
             let while_working = rate(PERIOD.mul_f64(share)).await;
@@ -58,8 +58,8 @@ impl BackupRun {
             sleep(pause / 4).await;
             let while_pausing = rate(pause * 3 / 4).await;
             let loss = if while_pausing > while_working { 1.0 - while_working / while_pausing } else { 0.0 };
-            let average = average_loss.insert(f64::midpoint(loss, average_loss.unwrap_or(loss)));
-            share = (LOSS_MAX / *average).clamp(SHARE_MIN, SHARE_MAX);
+            average_loss = f64::midpoint(loss, average_loss);
+            share = (LOSS_MAX / average_loss).clamp(SHARE_MIN, SHARE_MAX);
         }
         std::future::pending::<()>().await;
     }
