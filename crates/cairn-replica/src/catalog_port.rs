@@ -15,6 +15,7 @@
 //!   and rejects the blob if any chunk is left below its quorum. The batch that retires an incarnation creates a rebuild cursor
 //!   that covers every blob committed before it (B2).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,6 +134,8 @@ pub struct DuePage {
     pub page: BlobPage<PendingDeletionPosition>,
     /// The time since the earliest of their grace periods ended, in catalog time (T1).
     pub overdue: Duration,
+    /// Those whose grace period has not ended.
+    pub early: BTreeSet<BlobId>,
 }
 
 /// The catalog operations that the replica layer uses. A page holds at most `count_max` blobs, and `from` is the `next` of the
@@ -348,22 +351,22 @@ impl BlobCatalog {
         zone: ZoneIndex,
         from: Option<PendingDeletionPosition>,
         count_max: usize,
+        lead: Duration,
     ) -> PortResult<DuePage> {
-        let request = ListPendingDeletion { zones: ZoneSet::EMPTY.with(zone), from, limit: limit(count_max) };
+        let request = ListPendingDeletion { zones: ZoneSet::EMPTY.with(zone), from, limit: limit(count_max), lead };
         let page = self.call(self.catalog.blobs_pending_deletion(request)).await?;
-        let earliest = page.blobs.iter().filter_map(|(_, record)| Some(record.pending_deletion?.due)).min();
-        let overdue = match earliest {
-            Some(due) => self.time().await?.since(due),
-            None => Duration::ZERO,
-        };
-        Ok(DuePage { page: page.into(), overdue })
+        let dues: Vec<_> = page.blobs.iter().filter_map(|(id, record)| Some((record.pending_deletion?.due, *id))).collect();
+        let now = if dues.is_empty() { CatalogTime::default() } else { self.time().await? };
+        let overdue = dues.iter().map(|(due, _)| now.since(*due)).max().unwrap_or_default();
+        let early = dues.into_iter().filter(|(due, _)| *due > now && !lead.is_zero()).map(|(_, id)| id).collect();
+        Ok(DuePage { page: page.into(), overdue, early })
     }
 
     /// Records that this zone has deleted its copies of these blobs. The third zone's confirmation removes the record (B5). Blobs
     /// that are unknown or not pending deletion are ignored.
-    pub async fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>) -> PortResult<()> {
+    pub async fn confirm_deleted(&self, zone: ZoneIndex, blobs: Vec<BlobId>, lead: Duration) -> PortResult<()> {
         let confirmed = blobs.into_iter().map(|blob| (blob, ZoneSet::EMPTY.with(zone))).collect();
-        self.call(self.catalog.confirm_deletions(ConfirmDeletions { confirmed })).await
+        self.call(self.catalog.confirm_deletions(ConfirmDeletions { confirmed, lead })).await
     }
 
     /// For zones that lost their data, scans the next `count_max` blobs after the rebuild cursor. One commit adds those without a

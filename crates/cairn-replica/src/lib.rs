@@ -6,7 +6,7 @@
 //! - A reader gets verified bytes or an error, never corrupt data or a mix of versions (B1, S4).
 //! - A copy is registered either by its blob's commit or by a later commit under the session that wrote it. Otherwise it is
 //!   garbage (B4).
-//! - A referenced copy is never deleted before its blob's grace period ends (B5), and garbage is collected in bounded time (S2).
+//! - A referenced copy is never deleted before its blob is pending deletion (B5), and garbage is collected in bounded time (S2).
 //! - Memory is bounded, and a slow, hung or offline zone does not slow clients down.
 //!
 //! | Module | Job |

@@ -6,6 +6,7 @@ mod exemption;
 pub mod latency;
 mod pacing;
 mod slow_disks;
+mod space;
 mod write_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,8 @@ pub struct ZonesConfig {
     pub straggler_bytes_max: usize,
     /// Whether each zone is one disk that only this gateway uses. Uploads are then paced, and reads are spread (ADR 88).
     pub are_local_disks: bool,
+    /// A zone with less free space is short of space, however little it stores (S12).
+    pub short_bytes: u64,
     /// The zones' names, for the log.
     pub names: PerZone<String>,
 }
@@ -57,6 +60,7 @@ impl Default for ZonesConfig {
             write_bytes_max: 128 * 1024 * 1024,
             straggler_bytes_max: 48 * 1024 * 1024,
             are_local_disks: false,
+            short_bytes: 0,
             names: ZoneIndex::ALL.map(|zone| zone.get().to_string()),
         }
     }
@@ -154,14 +158,9 @@ impl ZoneStats {
 struct Member {
     zone: Arc<dyn Zone>,
     stats: Mutex<ZoneStats>,
-    /// The time and the result of the last check for spare space.
-    space: Mutex<Option<(Duration, bool)>>,
+    /// The time and the result of the last check of its space.
+    space: Mutex<Option<(Duration, space::Space)>>,
 }
-
-/// How long the result of [`Zones::has_space_to_spare`] is cached.
-const SPACE_KNOWN_FOR: Duration = Duration::from_secs(10);
-/// The minimum free space that counts as spare, however little the zone stores.
-const SPARE_BYTES_MIN: u64 = 1 << 30;
 
 impl Member {
     fn is_readable(&self) -> bool {
@@ -398,24 +397,6 @@ impl Zones {
     pub fn takes_moves(&self, zone: ZoneIndex) -> bool {
         let is_full = || self.member(zone).stats.lock().write.refused_bytes.is_some();
         self.takes_writes(zone) || (self.incarnation(zone).is_some() && is_full())
-    }
-
-    /// Whether garbage collection may be rate-limited in this zone (ADR 22). That requires free space of 1 GiB and of an eighth
-    /// of the stored bytes. `false` if the zone cannot report its free space.
-    pub(crate) async fn has_space_to_spare(&self, zone: ZoneIndex) -> bool {
-        let member = self.member(zone);
-        let known = *member.space.lock();
-        if let Some((_, has_space)) = known.filter(|(sent, _)| self.now() < *sent + SPACE_KNOWN_FOR) {
-            return has_space;
-        }
-        let usage = deadline(self.config.batch_deadline, member.zone.usage()).await;
-        let has_space = match usage {
-            Ok(usage) => usage.free_bytes >= Some(SPARE_BYTES_MIN.max(usage.bytes / 8)),
-            // The zone may be overloaded, so do not lift the rate limit just because of this error.
-            Err(_) => known.is_some_and(|(_, had_space)| had_space) && self.refused_bytes(zone) == 0,
-        };
-        *member.space.lock() = Some((self.now(), has_space));
-        has_space
     }
 
     /// Whether the zone is online and its circuit breaker for reads is closed.

@@ -262,6 +262,11 @@ pub trait Zone: Send + Sync + 'static {
     /// The zone's used and free capacity. Cheap enough to call every few seconds.
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>>;
 
+    /// Returns the space of deleted chunks now, if the engine would otherwise leave that for later (S12).
+    fn reclaim(&self) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// The size of the requests in which a long range is read most cheaply. Does no I/O.
     fn read_size(&self) -> ReadSize {
         ReadSize::Small

@@ -96,6 +96,10 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     attention.extend(of_services);
     let backup_warning = |latest: &Option<Backup>| super::backup::warning(latest.as_ref()?);
     attention.extend(attention::of("the backup", backup.as_ref().map_err(Clone::clone), backup_warning));
+    let is_backing_up = matches!(&backup, Ok(Some(latest)) if latest.state == BackupState::Running);
+    if is_backing_up && status.zones.iter().any(|zone| zone.is_full) {
+        attention.push("The space of deleted objects waits for the running backup; `cairn backup stop` frees it.".to_owned());
+    }
     let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
     attention.extend(attention::of("the load", traffic.as_ref().map_err(Clone::clone), of_overload));
     // A pending upgrade has its own line in the report. Only a failure to read its state is a finding.

@@ -140,7 +140,9 @@ fn step_for_online(zone: &Zone, status: &StoreStatus) -> Option<String> {
              Cairn deletes only the retired files that are safe elsewhere. The others may hold last copies."
         )
     } else if zone.is_full && !zone.takes_writes {
-        "is full. Add space or delete objects, and Cairn copies the writes it missed.".to_owned()
+        "is full. Add space or delete objects, and Cairn copies the writes it missed.\n\
+         The space of deleted objects returns within minutes, except during a backup or a review of the catalog."
+            .to_owned()
     } else if zone.chunks.is_none() {
         format!("has an unavailable chunk store. Cairn keeps retrying. If this persists, check its {hardware}.")
     } else if !zone.takes_writes || !zone.takes_reads {

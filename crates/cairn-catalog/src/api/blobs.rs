@@ -1,5 +1,7 @@
 //! Blobs and zones.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::{BlobContent, BlobRecord, Layout, Replica, ZoneRecord, ZoneSet};
@@ -165,6 +167,8 @@ pub struct ListPendingDeletion {
     pub from: Option<PendingDeletionPosition>,
     /// The maximum number of blobs.
     pub limit: u32,
+    /// Also lists the blobs that are due within this time (S12).
+    pub lead: Duration,
 }
 
 /// A position in the deletion queue, which is listed by unconfirmed zones, most first, and then by due time.
@@ -183,6 +187,8 @@ pub struct PendingDeletionPosition {
 pub struct ConfirmDeletions {
     /// Each blob, with the zones that have deleted all of its referenced chunks.
     pub confirmed: Vec<(BlobId, ZoneSet)>,
+    /// The lead with which they were listed.
+    pub lead: Duration,
 }
 
 /// See [`crate::Catalog::reap`].
@@ -190,6 +196,8 @@ pub struct ConfirmDeletions {
 pub struct Reap {
     /// The maximum number of parts and records to release in this commit.
     pub limit: u32,
+    /// Also releases the parts that are due within this time (S12).
+    pub lead: Duration,
 }
 
 /// The result of one call of [`crate::Catalog::reap`].

@@ -514,7 +514,7 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
     for (id, zones) in request.confirmed {
         let Some(before) = blob(transaction, id)? else { continue };
         let Some(pending_deletion) = before.pending_deletion else { continue };
-        if pending_deletion.due > transaction.now().catalog {
+        if pending_deletion.due > transaction.now().catalog.after(request.lead) {
             continue;
         }
         let remaining = pending_deletion.remaining.difference(zones);

@@ -299,6 +299,6 @@ pub(super) fn pending_deletion(
     // this catalog has deleted (P5).
     let is_paused = super::sessions::has_unreviewed_loss(reader)?;
     // The rows are sorted by due time.
-    let due = |position: &PendingDeletionPosition| !is_paused && position.due <= now;
+    let due = |position: &PendingDeletionPosition| !is_paused && position.due <= now.after(request.lead);
     indexed_blobs(reader, PENDING_DELETION, request.zones, request.from.map(pending_deletion_key).as_deref(), limit, read, due)
 }

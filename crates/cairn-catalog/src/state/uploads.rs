@@ -426,7 +426,7 @@ pub(super) fn abandon(transaction: &mut Transaction<'_>, bucket: BucketId, key: 
 pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogResult<Reaped> {
     let mut reaped = Reaped::default();
     let mut left = request.limit.max(1);
-    let now = transaction.now().catalog;
+    let now = transaction.now().catalog.after(request.lead);
     let rows = due_rows(transaction, ABANDONED, left)?;
     reaped.more = rows.len() > left as usize;
     for (key, value) in rows {

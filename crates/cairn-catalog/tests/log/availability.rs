@@ -138,7 +138,7 @@ async fn a_busy_store_is_not_treated_as_hung() {
         spin.store(true, Ordering::Release);
         let mut requests = std::pin::pin!(async {
             if is_command {
-                catalog.submit(Command::Reap(Reap { limit: 1 }), None).await.map(drop)
+                catalog.submit(Command::Reap(Reap { limit: 1, lead: Duration::ZERO }), None).await.map(drop)
             } else {
                 catalog.query(Query::Sessions(())).await.map(drop)
             }

@@ -463,7 +463,7 @@ async fn deleting_the_versions_of_a_key_needs_one_seek() {
 async fn the_reaper_uses_the_gap_cache() {
     let counted = Counted::new(Filled::new().await.store.snapshot());
     let now = Now { catalog: CatalogTime(1), wall: WallTime(1) };
-    let reap = Command::Reap(cairn_catalog::Reap { limit: 10 });
+    let reap = Command::Reap(cairn_catalog::Reap { limit: 10, lead: Duration::ZERO });
     sequence(&counted, &Overlay::default(), &Limits::default(), now, reap, None).result.expect("reaped");
     assert_eq!((counted.scans.get(), counted.skips.get()), (2, 2));
 }

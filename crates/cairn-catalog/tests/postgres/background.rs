@@ -67,7 +67,7 @@ async fn reapers_share_their_queue() {
         tokio::spawn(async move {
             let mut parts = 0;
             loop {
-                let reaped = catalog.reap(Reap { limit: 7 }).await.expect("a round");
+                let reaped = catalog.reap(Reap { limit: 7, lead: Duration::ZERO }).await.expect("a round");
                 parts += reaped.parts;
                 if !reaped.more {
                     return parts;
@@ -81,7 +81,7 @@ async fn reapers_share_their_queue() {
     }
     // A reaper may have stopped because it skipped the other one's rows.
     let mut rest = 0;
-    while let reaped = gateways[0].reap(Reap { limit: 1000 }).await.expect("a round")
+    while let reaped = gateways[0].reap(Reap { limit: 1000, lead: Duration::ZERO }).await.expect("a round")
         && reaped.parts > 0
     {
         rest += reaped.parts;
@@ -90,7 +90,7 @@ async fn reapers_share_their_queue() {
     drop(lock_holder);
     let mut last = 0;
     while last == 0 {
-        last = gateways[1].reap(Reap { limit: 1000 }).await.expect("a round").parts;
+        last = gateways[1].reap(Reap { limit: 1000, lead: Duration::ZERO }).await.expect("a round").parts;
     }
     assert_eq!(last, u64::from(PARTS), "the upload that the dead client had locked");
     assert_consistent(&gateways[0]).await;

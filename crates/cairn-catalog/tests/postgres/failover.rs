@@ -432,7 +432,9 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
         patient.commits().put_version(request).await.expect("a write");
     }
     observer.batch_execute("UPDATE catalog.blobs SET due_ms = 0").await.expect("the end of the grace period");
-    let due = patient.blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2 }).await;
+    let due = patient
+        .blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2, lead: Duration::ZERO })
+        .await;
     assert_eq!(due.expect("a page").blobs.len(), 1);
     // An ordinary role needs a grant to see the state of the standbys.
     let make = "CREATE ROLE ordinary LOGIN; GRANT USAGE ON SCHEMA catalog TO ordinary; GRANT ALL ON ALL TABLES IN SCHEMA catalog TO ordinary; \

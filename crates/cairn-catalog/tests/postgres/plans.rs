@@ -242,14 +242,17 @@ impl User {
             .await
             .expect("a view");
         assert!(!view.is_closed(session));
-        catalog.reap(Reap { limit: 10 }).await.expect("a round");
+        catalog.reap(Reap { limit: 10, lead: Duration::ZERO }).await.expect("a round");
         let page = catalog.blob_page(ListBlobs { after: None, limit: 10 }).await.expect("blobs");
         let ids: Vec<BlobId> = page.blobs.iter().map(|(id, _)| *id).collect();
         catalog.blobs(ids.clone()).await.expect("blobs");
         catalog.incomplete_blobs(ListIncomplete { zones: ZoneSet::ALL, from: None, limit: 10 }).await.expect("blobs");
-        catalog.blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 10 }).await.expect("blobs");
+        catalog
+            .blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 10, lead: Duration::ZERO })
+            .await
+            .expect("blobs");
         let confirmed = ids.into_iter().map(|id| (id, ZoneSet::ALL)).collect();
-        catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.expect("confirmations");
+        catalog.confirm_deletions(ConfirmDeletions { confirmed, lead: Duration::ZERO }).await.expect("confirmations");
     }
 }
 

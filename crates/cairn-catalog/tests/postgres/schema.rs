@@ -190,7 +190,7 @@ async fn needs_no_superuser() {
         catalog.commits().put_version(put(bucket, session, "a", number, WriteCondition::None)).await.expect("a write");
     }
     assert!(names(&catalog, bucket).await.contains("a"));
-    catalog.reap(Reap { limit: 10 }).await.expect("a round");
+    catalog.reap(Reap { limit: 10, lead: Duration::ZERO }).await.expect("a round");
     catalog.machine().housekeeping().set_vacuum_parameters().await.expect("a round");
     catalog.machine().expire_lanes().await.expect("a round");
     catalog.machine().note_restored().await.expect("a note");

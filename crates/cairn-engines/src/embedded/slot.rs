@@ -162,6 +162,10 @@ impl Zone for ZoneSlot {
         Box::pin(async move { self.get()?.usage().await })
     }
 
+    fn reclaim(&self) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move { self.get()?.reclaim().await })
+    }
+
     fn read_size(&self) -> ReadSize {
         self.get().map_or(ReadSize::Small, |zone| zone.read_size())
     }

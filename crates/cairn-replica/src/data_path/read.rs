@@ -534,7 +534,8 @@ async fn explain_missing_copies(
     missing: Vec<CorruptionReport>,
 ) -> Result<Absence, ReadError> {
     let Ok(found) = replicator.catalog.blob(blob.id).await else { return Ok(Absence::Unknown) };
-    let fresh = found.ok_or(ReadError::Gone)?;
+    // The copies of a deleted blob are not lost, and can go before its record does (S12).
+    let fresh = found.filter(|fresh| !fresh.pending_deletion).ok_or(ReadError::Gone)?;
     let slots = blob.content.layout.slots(chunk);
     let has_moved = slots.iter().any(|(ordinal, _)| fresh.chunk(*ordinal) != blob.chunk(*ordinal));
     replicator.report_if_referenced(Some(&fresh), missing);

@@ -4,7 +4,8 @@
 //! offline zone keeps its part of the queue for as long as it is offline, and does not delay the others. Copies of retired
 //! incarnations go with their retired contents and need no delete.
 //!
-//! While a zone has spare space, deletes are rate-limited to leave disk bandwidth for clients (ADR 22).
+//! While a zone has spare space, deletes are rate-limited to leave disk bandwidth for clients (ADR 22). A zone that is
+//! short of space does not wait for the grace period (S12).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +44,13 @@ pub const BLOBS_DELETED: Counter = Counter("blobs_deleted");
 pub const CHUNKS_DELETED: Counter = Counter("chunks_deleted");
 /// How long the oldest blob of the last page was overdue. Zero if the zone is offline or another gateway holds the lease.
 pub const DELETION_OVERDUE_SECONDS: Counter = Counter("deletion_overdue_seconds");
+/// Blobs that were deleted before the end of their grace period.
+pub const BLOBS_DELETED_EARLY: Counter = Counter("blobs_deleted_early");
+
+/// What remains of the grace period in a zone that is short of space. A request reads its first bytes within this time.
+const SHORT_GRACE: Duration = Duration::from_secs(10);
+/// The least time between two requests to reclaim a zone's space. Each makes SeaweedFS copy volumes.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Each second's allowance is split into this many deletes, because a client's read may have to wait for a whole delete.
 const BATCHES_PER_SECOND: u64 = 8;
@@ -71,6 +79,7 @@ pub fn job(replicator: &Arc<Replicator>, config: DeletionConfig) -> Registration
         zone,
         from: None,
         limiter: RisingRateLimiter::new(rate),
+        reclaimed: None,
     });
     registration.local_lease("condemned").adjustable(RateUnit::Actions, Some(rate)).progress(CHUNKS_DELETED).pausable()
 }
@@ -83,6 +92,20 @@ struct Deletion {
     /// The cursor of the next page in the zone's part of the queue.
     from: Option<PendingDeletionPosition>,
     limiter: RisingRateLimiter,
+    /// When the zone was last asked to reclaim space, by [`Zones::now`](crate::Zones::now).
+    reclaimed: Option<Duration>,
+}
+
+impl Replicator {
+    /// How long before the end of its grace period deleted data may go: zero, unless one of these zones is short of space (S12).
+    pub async fn deletion_lead(&self, zones: &[ZoneIndex]) -> Duration {
+        for zone in zones {
+            if self.zones.incarnation(*zone).is_some() && self.zones.is_short_of_space(*zone).await {
+                return self.catalog.catalog.limits().garbage_grace.saturating_sub(SHORT_GRACE);
+            }
+        }
+        Duration::ZERO
+    }
 }
 
 /// The copies that a zone of this incarnation must delete before it confirms the blob's deletion.
@@ -145,9 +168,10 @@ impl Deletion {
     /// Processes one page. Returns whether more work is ready.
     async fn page(&mut self, incarnation: Incarnation) -> PortResult<bool> {
         let catalog = Arc::clone(&self.replicator.catalog);
+        let lead = self.replicator.deletion_lead(&[self.zone]).await;
         let generation = catalog.generation().await?;
         let has_resumed = self.from.is_some();
-        let DuePage { page, overdue } = catalog.deletions_due(self.zone, self.from.take(), self.config.page).await?;
+        let DuePage { page, overdue, early } = catalog.deletions_due(self.zone, self.from.take(), self.config.page, lead).await?;
         // Check for a backup's hold after the listing. A hold that starts later does not cover the listed blobs, because they are
         // no longer live (S5).
         if self.replicator.is_held() || (!page.blobs.is_empty() && self.replicator.has_shared_hold().await?) {
@@ -156,18 +180,33 @@ impl Deletion {
         }
         self.from = page.next;
         self.context.set(DELETION_OVERDUE_SECONDS, overdue.as_secs());
-        let pending: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();
+        // The replaced copies of a live blob keep their whole grace period (B10).
+        let may_go = |blob: &&Blob| blob.pending_deletion && (blob.id == blob.id.original() || !early.contains(&blob.id));
+        let pending: Vec<&Blob> = page.blobs.iter().map(Arc::as_ref).filter(may_go).collect();
         let blobs = self.without_needed(pending).await?;
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
         let gone = self.delete(incarnation, &blobs, listed).await;
         let confirmed: Vec<&Blob> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(*blob)).collect();
         let count = confirmed.len() as u64;
         for ids in into_commits(&confirmed) {
-            catalog.confirm_deleted(self.zone, ids).await?;
+            catalog.confirm_deleted(self.zone, ids, lead).await?;
         }
         self.context.advance(BLOBS_DELETED, count);
+        self.context.add(BLOBS_DELETED_EARLY, confirmed.iter().filter(|blob| early.contains(&blob.id)).count() as u64);
+        self.reclaim_if_short().await;
         // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.
         Ok(self.from.is_some() || count > 0 || (has_resumed && page.blobs.is_empty()))
+    }
+
+    /// It does not depend on this gateway's own deletions, because the zone may hold the garbage of earlier ones.
+    async fn reclaim_if_short(&mut self) {
+        let zones = &self.replicator.zones;
+        if self.reclaimed.is_none_or(|last| zones.now() >= last + RECLAIM_INTERVAL) && zones.is_short_of_space(self.zone).await {
+            if let Err(error) = zones.reclaim(self.zone).await {
+                tracing::debug!(zone = %self.zone, %error, "the zone has not yet reclaimed its space");
+            }
+            self.reclaimed = Some(zones.now());
+        }
     }
 
     /// Leaves out the replaced copies of blobs whose new form is not safe (B14).

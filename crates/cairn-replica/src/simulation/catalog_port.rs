@@ -103,12 +103,15 @@ async fn pages_resume_where_they_ended() {
     }
     assert_eq!(seen, [0, 1, 2, 17, 18, 19]);
 
-    assert!(port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty(), "the grace period has not passed");
+    assert!(
+        port.deletions_due(ZoneIndex(1), None, 100, Duration::ZERO).await.unwrap().page.blobs.is_empty(),
+        "the grace period has not passed"
+    );
     tokio::time::sleep(Duration::from_secs(61)).await;
     let mut from = None;
     let mut due = Vec::new();
     loop {
-        let page = port.deletions_due(ZoneIndex(1), from, 4).await.unwrap().page;
+        let page = port.deletions_due(ZoneIndex(1), from, 4, Duration::ZERO).await.unwrap().page;
         assert!(page.blobs.iter().all(|blob| blob.pending_deletion));
         due.extend(page.blobs.iter().map(|blob| blob.id));
         from = page.next;
@@ -118,11 +121,11 @@ async fn pages_resume_where_they_ended() {
     }
     assert_eq!(due.len(), 14);
     tokio::time::sleep(Duration::from_secs(100)).await;
-    let overdue = port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().overdue;
+    let overdue = port.deletions_due(ZoneIndex(1), None, 100, Duration::ZERO).await.unwrap().overdue;
     assert!((101..110).contains(&overdue.as_secs()), "{overdue:?} after a grace period of a minute");
-    port.confirm_deleted(ZoneIndex(1), due.clone()).await.unwrap();
-    assert!(port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty());
-    assert_eq!(port.deletions_due(ZoneIndex(0), None, 100).await.unwrap().page.blobs.len(), 14);
+    port.confirm_deleted(ZoneIndex(1), due.clone(), Duration::ZERO).await.unwrap();
+    assert!(port.deletions_due(ZoneIndex(1), None, 100, Duration::ZERO).await.unwrap().page.blobs.is_empty());
+    assert_eq!(port.deletions_due(ZoneIndex(0), None, 100, Duration::ZERO).await.unwrap().page.blobs.len(), 14);
     assert!(port.blob(due[0]).await.unwrap().is_some_and(|blob| blob.pending_deletion), "two zones have yet to confirm");
 }
 

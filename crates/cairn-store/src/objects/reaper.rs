@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cairn_catalog::Reap;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
+use cairn_types::ZoneIndex;
 
 use crate::core::Core;
 
@@ -26,7 +27,8 @@ impl Job for Reaper {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Self(core, context) = self;
-            let request = Reap { limit: core.config.reaper.parts_max.max(1) };
+            let lead = core.replicator.deletion_lead(&ZoneIndex::ALL).await;
+            let request = Reap { limit: core.config.reaper.parts_max.max(1), lead };
             let reaped = with_timeout(core.config.catalog_deadline, core.catalog.reap(request)).await?;
             context.advance(PARTS_RELEASED, reaped.parts);
             context.advance(COMPLETIONS_EXPIRED, reaped.completions);

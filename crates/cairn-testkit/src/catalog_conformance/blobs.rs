@@ -42,7 +42,11 @@ async fn pending_deletion(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
     let mut found = Vec::new();
     let mut from = None;
     loop {
-        let page = world.catalog.blobs_pending_deletion(ListPendingDeletion { zones, from, limit: 2 }).await.unwrap();
+        let page = world
+            .catalog
+            .blobs_pending_deletion(ListPendingDeletion { zones, from, limit: 2, lead: Duration::ZERO })
+            .await
+            .unwrap();
         found.extend(page.blobs.iter().map(|(id, _)| *id));
         match page.next {
             Some(next) => from = Some(next),
@@ -330,7 +334,7 @@ pub async fn deletes_unreferenced_blobs_after_the_grace_period(world: &World<'_>
     assert_eq!(pending_deletion(world, ZoneSet::ALL).await, []);
     let confirm = async |ids: &[BlobId], zones: ZoneSet| {
         let confirmed = ids.iter().map(|id| (*id, zones)).collect();
-        world.catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.unwrap();
+        world.catalog.confirm_deletions(ConfirmDeletions { confirmed, lead: Duration::ZERO }).await.unwrap();
     };
     // A confirmation is ignored during the grace period and for a live blob.
     confirm(&[ids[0], kept], ZoneSet::ALL).await;

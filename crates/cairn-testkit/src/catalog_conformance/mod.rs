@@ -503,7 +503,8 @@ impl<'a> World<'a> {
     pub async fn reap(&self) {
         for _ in 0..10_000 {
             // A small limit exercises resuming.
-            if !self.catalog.reap(cairn_catalog::Reap { limit: 3 }).await.expect("a round of reaping").more {
+            if !self.catalog.reap(cairn_catalog::Reap { limit: 3, lead: Duration::ZERO }).await.expect("a round of reaping").more
+            {
                 return;
             }
         }

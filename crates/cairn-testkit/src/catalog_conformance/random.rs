@@ -560,10 +560,10 @@ impl Run<'_> {
         }
         self.world.subject.pass(self.world.catalog.limits().garbage_grace).await;
         loop {
-            let request = ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 3 };
+            let request = ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 3, lead: std::time::Duration::ZERO };
             let page = self.world.catalog.blobs_pending_deletion(request).await.unwrap();
             let confirmed = page.blobs.iter().map(|(id, _)| (*id, ZoneSet::ALL)).collect();
-            self.world.catalog.confirm_deletions(ConfirmDeletions { confirmed }).await.unwrap();
+            self.world.catalog.confirm_deletions(ConfirmDeletions { confirmed, lead: std::time::Duration::ZERO }).await.unwrap();
             if page.next.is_none() {
                 break;
             }

@@ -15,7 +15,7 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     world.delete("deleted", None).await.unwrap();
     world.subject.pass(catalog.limits().garbage_grace * 2).await;
     let due = async || {
-        let request = ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2 };
+        let request = ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2, lead: std::time::Duration::ZERO };
         catalog.blobs_pending_deletion(request).await.unwrap().blobs.len()
     };
     assert_eq!(due().await, 1);

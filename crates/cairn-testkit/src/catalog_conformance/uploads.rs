@@ -368,7 +368,7 @@ pub async fn keeps_an_object_of_parts(world: &World<'_>, part_count: u32) {
     let forget = async |name| {
         world.delete(name, None).await.unwrap();
         world.subject.pass(world.catalog.limits().garbage_grace).await;
-        while world.catalog.reap(cairn_catalog::Reap { limit: 1000 }).await.unwrap().more {}
+        while world.catalog.reap(cairn_catalog::Reap { limit: 1000, lead: std::time::Duration::ZERO }).await.unwrap().more {}
     };
     forget("large").await;
     let FoundContent::Manifest(manifest, _) = world.get("copy", None).await.unwrap().content.unwrap() else {

@@ -14,7 +14,7 @@ use super::grpc::{CallError, GrpcClient};
 use super::settings::{Cluster, Settings};
 use super::wire::{
     AssignRequest, CollectionDeleteRequest, CopyFileRequest, DataNodeInfo, GrpcRequest, Location, LookupVolumeRequest,
-    ResumeVolumeGrowthRequest, VolumeGrowRequest, VolumeInformation, VolumeListRequest, VolumeListResponse,
+    ResumeVolumeGrowthRequest, VacuumVolumeRequest, VolumeGrowRequest, VolumeInformation, VolumeListRequest, VolumeListResponse,
 };
 
 /// The gRPC status `UNIMPLEMENTED`.
@@ -394,6 +394,12 @@ impl Masters {
     /// Deletes a collection. Volumes on offline servers remain.
     pub async fn delete_collection(&self, name: String) -> Result<(), CallError> {
         self.call(&CollectionDeleteRequest { name }, self.assign_timeout).await.map(drop)
+    }
+
+    /// Vacuums the volumes that are a tenth deleted. The master continues after a timeout, and ignores the call during a vacuum.
+    pub async fn vacuum(&self) -> Result<(), CallError> {
+        let request = VacuumVolumeRequest { garbage_threshold: 0.1, collection: self.assign.collection.clone() };
+        self.call(&request, self.assign_timeout).await.map(drop)
     }
 
     /// Lets the master create volumes again, and returns whether it had stopped. A master that lacks this call, such as 4.48,

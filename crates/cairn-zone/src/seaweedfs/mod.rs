@@ -294,6 +294,13 @@ impl Zone for SeaweedZone {
         self.core.usage().boxed()
     }
 
+    fn reclaim(&self) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async {
+            self.core.access().may_delete()?;
+            Ok(self.core.assignments.masters.vacuum().await?)
+        })
+    }
+
     fn read_size(&self) -> ReadSize {
         if self.core.versions.any_is_recent() { ReadSize::Whole } else { ReadSize::Large }
     }

@@ -28,6 +28,7 @@ calls! {
     LookupVolumeRequest => LookupVolumeResponse, "/master_pb.Seaweed/LookupVolume";
     VolumeListRequest => VolumeListResponse, "/master_pb.Seaweed/VolumeList";
     CollectionDeleteRequest => Empty, "/master_pb.Seaweed/CollectionDelete";
+    VacuumVolumeRequest => Empty, "/master_pb.Seaweed/VacuumVolume";
     ResumeVolumeGrowthRequest => ResumeVolumeGrowthResponse, "/master_pb.Seaweed/ResumeVolumeGrowth";
     BatchDeleteRequest => BatchDeleteResponse, "/volume_server_pb.VolumeServer/BatchDelete";
     CopyFileRequest => CopyFileResponse, "/volume_server_pb.VolumeServer/CopyFile";
@@ -156,6 +157,15 @@ pub struct ResumeVolumeGrowthResponse {
 pub struct CollectionDeleteRequest {
     #[prost(string, tag = "1")]
     pub name: String,
+}
+
+/// Vacuums a collection's volumes in which at least this share of the data is deleted.
+#[derive(Clone, PartialEq, Message)]
+pub struct VacuumVolumeRequest {
+    #[prost(float, tag = "1")]
+    pub garbage_threshold: f32,
+    #[prost(string, tag = "3")]
+    pub collection: String,
 }
 
 /// Deletes a collection's volumes on one server.
