@@ -35,6 +35,9 @@ spec:
           An S3 bucket with the same name as the resource, its access keys, and Secrets
           that hold them.
         properties:
+          appVersion:
+            description: Has no effect. Cozystack adds it to a resource.
+            type: string
           spec:
             default: {}
             description: The desired state of the bucket. All fields are optional.
@@ -254,6 +257,12 @@ spec:
                 description: "Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation."
                 nullable: true
                 type: boolean
+              lockingDefaultRetention:
+                description: >-
+                  With `false`, `locking` enables Object Lock without a default retention. It
+                  cannot change after creation.
+                nullable: true
+                type: boolean
               logging:
                 description: >-
                   Writes a log of the requests to this bucket into another one, in the format of
@@ -369,6 +378,11 @@ spec:
                 required:
                 - prefixes
                 type: object
+              publicRead:
+                description: >-
+                  With `true`, anyone can download every object from `status.publicURL`, but
+                  cannot list the bucket.
+                type: boolean
               quota:
                 description: Limits on the bucket's size and object count. Unlimited if unset.
                 properties:
@@ -467,6 +481,9 @@ spec:
                 - days
                 - mode
                 type: object
+              schedulingClass:
+                description: Has no effect. In Cozystack, it places the pods of the web interface.
+                type: string
               serviceAccounts:
                 description: >-
                   Service accounts in this namespace whose pods may use the bucket, through the
@@ -514,6 +531,9 @@ spec:
                   The store that holds the bucket. If set, it must match the operator's storage
                   pool.
                 type: string
+              ui:
+                description: Has no effect. In Cozystack, it deploys a web interface.
+                type: boolean
               users:
                 additionalProperties:
                   description: An additional user of a bucket.
@@ -582,24 +602,33 @@ spec:
               rule: "!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning"
             - message: locking cannot be changed after the bucket is created
               rule: (has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)
+            - message: lockingDefaultRetention cannot be changed after the bucket is created
+              rule: >-
+                (!has(oldSelf.lockingDefaultRetention) || oldSelf.lockingDefaultRetention) ==
+                (!has(self.lockingDefaultRetention) || self.lockingDefaultRetention) ||
+                !has(self.locking) || !self.locking
             - message: "retention requires versioning: omit versioning or set it to true"
               rule: "!has(self.retention) || !has(self.versioning) || self.versioning"
             - message: "locking has a fixed retention: set either locking or retention"
-              rule: "!has(self.retention) || !has(self.locking) || !self.locking"
+              rule: "!has(self.retention) || !has(self.locking) || !self.locking || (has(self.lockingDefaultRetention) && !self.lockingDefaultRetention)"
             - message: "replication requires versioning: omit versioning or set it to true"
               rule: "!has(self.replication) || !has(self.versioning) || self.versioning"
+            - message: "publicRead publishes the whole bucket: set either publicRead or public"
+              rule: "!has(self.publicRead) || !self.publicRead || !has(self.public)"
             - message: "defaultUser: false requires at least one entry in users"
               rule: "!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)"
             - message: >-
-                defaultUser or deletionPolicy or encryption or locking or logging or
+                defaultUser or deletionPolicy or encryption or locking or
+                lockingDefaultRetention or logging or
                 objectOwnership or replication or retention or versioning has no value, and its absence
                 would widen access or drop a protection. Give it one, or remove the field
               rule: >-
                 size(dyn(self)) == size([has(self.cors), has(self.defaultUser),
                 has(self.deletionPolicy), has(self.encryption), has(self.lifecycle), has(self.locking),
-                has(self.logging), has(self.notifications), has(self.objectOwnership), has(self.public),
-                has(self.quota), has(self.replication), has(self.retention),
-                has(self.serviceAccounts), has(self.storagePool), has(self.users), has(self.versioning),
+                has(self.lockingDefaultRetention), has(self.logging), has(self.notifications),
+                has(self.objectOwnership), has(self.public), has(self.publicRead), has(self.quota),
+                has(self.replication), has(self.retention), has(self.schedulingClass),
+                has(self.serviceAccounts), has(self.storagePool), has(self.ui), has(self.users), has(self.versioning),
                 has(self.website)].filter(found, found))
           status:
             description: The observed state of the bucket.

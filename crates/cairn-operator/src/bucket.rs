@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use kube::core::DynamicResourceScope;
 use kube::{CustomResource, CustomResourceExt as _, KubeSchema, Resource};
@@ -39,17 +39,19 @@ impl Default for ApiGroup {
     }
 }
 
+/// Whether the text has the characters of a label in a DNS name (RFC 1123), whatever its length.
+pub(crate) fn is_dns_label(label: &str) -> bool {
+    let is_end = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
+    is_end(label.as_bytes().first())
+        && is_end(label.as_bytes().last())
+        && label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+}
+
 impl FromStr for ApiGroup {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let is_label = |label: &str| {
-            let is_end = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
-            is_end(label.as_bytes().first())
-                && is_end(label.as_bytes().last())
-                && label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
-        };
-        let is_group = text.len() <= GROUP_LENGTH_MAX && text.contains('.') && text.split('.').all(is_label);
+        let is_group = text.len() <= GROUP_LENGTH_MAX && text.contains('.') && text.split('.').all(is_dns_label);
         if is_group { Ok(Self(text.to_owned())) } else { Err("expected a DNS name such as storage.example.com".to_owned()) }
     }
 }
@@ -165,13 +167,19 @@ impl Resource for Bucket {
         .message("locking requires versioning: omit versioning or set it to true"),
     validation = Rule::new("(has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)")
         .message("locking cannot be changed after the bucket is created"),
+    validation = Rule::new("(!has(oldSelf.lockingDefaultRetention) || oldSelf.lockingDefaultRetention) == \
+        (!has(self.lockingDefaultRetention) || self.lockingDefaultRetention) || !has(self.locking) || !self.locking")
+        .message("lockingDefaultRetention cannot be changed after the bucket is created"),
     validation = Rule::new("!has(self.retention) || !has(self.versioning) || self.versioning")
         .message("retention requires versioning: omit versioning or set it to true"),
     // Otherwise an edit could weaken the retention that `locking` promises.
-    validation = Rule::new("!has(self.retention) || !has(self.locking) || !self.locking")
+    validation = Rule::new("!has(self.retention) || !has(self.locking) || !self.locking || \
+        (has(self.lockingDefaultRetention) && !self.lockingDefaultRetention)")
         .message("locking has a fixed retention: set either locking or retention"),
     validation = Rule::new("!has(self.replication) || !has(self.versioning) || self.versioning")
         .message("replication requires versioning: omit versioning or set it to true"),
+    validation = Rule::new("!has(self.publicRead) || !self.publicRead || !has(self.public)")
+        .message("publicRead publishes the whole bucket: set either publicRead or public"),
     // The operator needs a key to probe the bucket, and to recognize a bucket that an earlier resource left behind.
     validation = Rule::new("!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)")
         .message("defaultUser: false requires at least one entry in users")
@@ -195,6 +203,9 @@ pub struct BucketSpec {
     /// Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locking: Option<bool>,
+    /// With `false`, `locking` enables Object Lock without a default retention. It cannot change after creation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locking_default_retention: Option<bool>,
     /// Enables Object Lock with this default retention. A change applies only to new versions. Without the field, the bucket
     /// keeps its Object Lock and its default retention.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -208,6 +219,9 @@ pub struct BucketSpec {
     /// Objects that anonymous clients may download from `status.publicURL`. It never overrides a Deny or Block Public Access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public: Option<Public>,
+    /// With `true`, anyone can download every object from `status.publicURL`, but cannot list the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_read: Option<bool>,
     /// CORS rules. The first rule that matches a request applies. An empty list removes all rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
@@ -240,6 +254,12 @@ pub struct BucketSpec {
     /// Writes a log of the requests to this bucket into another one, in the format of S3's server access logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logging: Option<Logging>,
+    /// Has no effect. In Cozystack, it deploys a web interface.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ui: Option<bool>,
+    /// Has no effect. In Cozystack, it places the pods of the web interface.
+    #[serde(default, deserialize_with = "unless_empty", skip_serializing_if = "Option::is_none")]
+    pub scheduling_class: Option<String>,
 }
 
 /// Reads an empty string as `None`. Cozystack's API server adds `storagePool: ""` to every Bucket that names no pool.
@@ -252,6 +272,12 @@ impl BucketSpec {
     #[must_use]
     pub fn has_default_user(&self) -> bool {
         self.default_user.unwrap_or(true)
+    }
+
+    /// Whether `locking` asks for its default retention.
+    #[must_use]
+    pub fn has_fixed_retention(&self) -> bool {
+        self.locking == Some(true) && self.locking_default_retention != Some(false)
     }
 
     /// Whether `objectOwnership` enables ACLs.
@@ -370,6 +396,9 @@ pub fn definition(group: &ApiGroup) -> CustomResourceDefinition {
         schema.title = Some(KIND.to_owned());
         schema.required.iter_mut().for_each(|required| required.retain(|name| name != "spec"));
         schema.required.take_if(|required| required.is_empty());
+        let description = Some("Has no effect. Cozystack adds it to a resource.".to_owned());
+        let app_version = JSONSchemaProps { description, type_: Some("string".to_owned()), ..JSONSchemaProps::default() };
+        schema.properties.get_or_insert_default().insert("appVersion".to_owned(), app_version);
         if let Some(spec) = schema.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
             blanks::refuse_in(spec, "");
             spec.default = Some(k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON(serde_json::json!({})));

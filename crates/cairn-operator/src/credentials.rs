@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kube::ResourceExt;
 
-use crate::bucket::{Bucket, BucketSpec};
+use crate::bucket::{Bucket, BucketSpec, is_dns_label};
 use crate::gateway::{Credentials, Key, Permissions};
 
 /// The maximum length of a DNS label.
@@ -27,15 +27,12 @@ pub(crate) fn users(spec: &BucketSpec) -> Users<'_> {
 
 /// A user's name becomes part of a Secret's name.
 pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
-    let is_name = (1..=USER_LENGTH_MAX).contains(&user.len())
-        && user.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
-        && !user.starts_with('-')
-        && !user.ends_with('-');
-    if is_name {
+    if user.len() <= USER_LENGTH_MAX && user.split('.').all(is_dns_label) {
         return Ok(());
     }
     Err(format!(
-        "invalid user name {user:?}: use 1 to {USER_LENGTH_MAX} characters of a-z, 0-9 and '-', and no '-' at the start or end"
+        "invalid user name {user:?}: use 1 to {USER_LENGTH_MAX} characters of a-z, 0-9, '-' and '.', with a letter or a digit at \
+         both ends and on both sides of a '.'"
     ))
 }
 

@@ -30,7 +30,8 @@ pub use self::read::{Checks, Manifests, Source, parse, read};
 pub use self::run::{Mode, apply};
 pub use self::withdraw::Declaration;
 use crate::bucket::BucketSpec;
-use crate::gateway::Credentials;
+use crate::configuration::document;
+use crate::gateway::{Credentials, Field};
 
 /// With the value `skip`, this annotation keeps [`apply`] from issuing a key for the default user. The operator ignores it.
 const DEFAULT_KEY: &str = "apps.cozystack.io/default-key";
@@ -110,7 +111,7 @@ impl Manifest {
     }
 
     fn is_public(&self) -> bool {
-        self.spec.public.as_ref().is_some_and(|public| !public.prefixes.is_empty())
+        document::wanted(Field::Public, &self.spec).is_some()
     }
 
     /// Whether a run neither issues nor deletes a key of this user, because of an annotation.

@@ -16,10 +16,17 @@ pub fn new_versioning(spec: &BucketSpec, found: &BucketState) -> Option<bool> {
     spec.wanted_versioning().filter(|wanted| *wanted != found.versioning.unwrap_or(false))
 }
 
+/// The new Object Lock configuration, if the bucket lacks that of the spec. It never removes a default retention.
+pub fn new_lock(spec: &BucketSpec, found: &BucketState) -> Option<ObjectLock> {
+    let default_retention = new_retention(spec, found);
+    let lacks_lock = spec.locking == Some(true) && found.object_lock.is_none();
+    (default_retention.is_some() || lacks_lock).then_some(ObjectLock { default_retention })
+}
+
 /// The new default retention, if the bucket lacks that of the spec. `locking` never shortens a longer one.
-pub fn new_retention(spec: &BucketSpec, found: &BucketState) -> Option<DefaultRetention> {
+fn new_retention(spec: &BucketSpec, found: &BucketState) -> Option<DefaultRetention> {
     let Some(bucket::Retention { mode, days }) = spec.retention else {
-        return (spec.locking == Some(true) && found.compliance_days() < LOCKING.days).then_some(LOCKING);
+        return (spec.has_fixed_retention() && found.compliance_days() < LOCKING.days).then_some(LOCKING);
     };
     let mode = match mode {
         bucket::RetentionMode::Compliance => RetentionMode::Compliance,
@@ -75,8 +82,7 @@ impl Target<'_> {
             gateway.set_versioning(tenant, name, wanted).await?;
             found.versioning = Some(wanted);
         }
-        if let Some(retention) = new_retention(spec, found) {
-            let lock = ObjectLock { default_retention: Some(retention) };
+        if let Some(lock) = new_lock(spec, found) {
             gateway.set_lock(tenant, name, found, lock).await?;
             found.object_lock = Some(lock);
         }
@@ -85,5 +91,30 @@ impl Target<'_> {
             found.quota = quota;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn locking_can_decline_its_default_retention() {
+        let open = Some(ObjectLock::default());
+        let fixed = Some(ObjectLock { default_retention: Some(LOCKING) });
+        for (spec, object_lock, expected) in [
+            (json!({ "locking": true }), None, fixed),
+            (json!({ "locking": true, "lockingDefaultRetention": true }), None, fixed),
+            (json!({ "locking": true, "lockingDefaultRetention": false }), None, open),
+            (json!({ "locking": true, "lockingDefaultRetention": false }), open, None),
+            (json!({ "locking": true, "lockingDefaultRetention": false }), fixed, None),
+            (json!({ "locking": false, "lockingDefaultRetention": true }), None, None),
+            (json!({ "lockingDefaultRetention": false }), None, None),
+        ] {
+            let found = BucketState { object_lock, ..BucketState::default() };
+            assert_eq!(new_lock(&serde_json::from_value(spec.clone()).unwrap(), &found), expected, "{spec} on {object_lock:?}");
+        }
     }
 }

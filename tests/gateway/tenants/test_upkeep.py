@@ -156,6 +156,16 @@ class Upkeep(Changing):
         resource = {"apiVersion": "apps.cozystack.io/v1alpha1", "kind": "Bucket", "metadata": {"name": "records"}, "spec": spec}
         (self.directory / "bucket.yaml").write_text(json.dumps(resource))
 
+    def test_a_manifest_with_cozystacks_fields_publishes_and_locks_no_version(self) -> None:
+        spec = {"locking": True, "lockingDefaultRetention": False, "publicRead": True, "ui": True, "storagePool": "ssd"}
+        for is_public in [True, False]:
+            self.write_manifest(spec | {"publicRead": is_public})
+            self.admin("apply -f bucket.yaml --apply")
+            self.admin("apply -f bucket.yaml --exit-code")
+            found = self.gateway.admin("bucket show records")
+            assert (found["public"], found["objectLock"]) == (is_public, {})
+        assert "lockingDefaultRetention: false" in self.admin("export")
+
     def test_a_manifest_sets_a_default_retention(self) -> None:
         retention = {"mode": "GOVERNANCE", "days": 30}
         for spec, words in [

@@ -22,7 +22,7 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 
 /// The fields whose absence neither widens access nor deletes more data, and `quota`, because charts write `quota: null` for a
 /// bucket without one. Any other field, including a newly added one, is refused if it has no value.
-const HARMLESS: &str = "users serviceAccounts storagePool public notifications quota \
+const HARMLESS: &str = "users serviceAccounts storagePool public publicRead notifications quota ui schedulingClass \
     cors cors.allowedHeaders cors.exposeHeaders cors.maxAgeSeconds website website.indexDocument website.errorDocument \
     lifecycle lifecycle.expireDays lifecycle.noncurrentExpireDays lifecycle.abortUploadDays lifecycle.transition \
     lifecycle.noncurrentTransition logging.prefix logging.partitionBy";

@@ -8,6 +8,7 @@ use crate::gateway::Field;
 /// Returns the document that the spec asks for, or `None` if the field is unset or its list is empty.
 pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
     let root = match field {
+        Field::Public if spec.public_read == Some(true) => return Some(serde_json::json!([""]).to_string()),
         Field::Public => {
             let public = spec.public.as_ref().filter(|public| !public.prefixes.is_empty())?;
             return Some(serde_json::json!(public.prefixes).to_string());

@@ -17,6 +17,7 @@ use crate::settings;
 
 /// The entry that says that a manifest has set the quota.
 const QUOTA: &str = "quota";
+const LOCK_IS_PERMANENT: &str = "Object Lock cannot be turned off again";
 
 /// The entries that the store keeps for a bucket.
 pub struct StoreRecord<'a> {
@@ -54,8 +55,9 @@ impl Record for StoreRecord<'_> {
     }
 }
 
-/// What an administrator must know before the bucket gets this default retention.
-fn retention_effect(found: &BucketState, wanted: DefaultRetention) -> String {
+/// What an administrator must know before the bucket gets Object Lock with this default retention.
+fn retention_effect(found: &BucketState, wanted: Option<DefaultRetention>) -> String {
+    let Some(wanted) = wanted else { return LOCK_IS_PERMANENT.to_owned() };
     if let Some(old) = found.default_retention() {
         let ends_compliance = old.mode != wanted.mode && found.compliance_days() > 0;
         if wanted.days < old.days || ends_compliance {
@@ -64,7 +66,7 @@ fn retention_effect(found: &BucketState, wanted: DefaultRetention) -> String {
     }
     match wanted.mode {
         RetentionMode::Compliance => format!("no one can delete a new version for {} days; this cannot be undone", wanted.days),
-        RetentionMode::Governance => "Object Lock cannot be turned off again".to_owned(),
+        RetentionMode::Governance => LOCK_IS_PERMANENT.to_owned(),
     }
 }
 
@@ -155,7 +157,8 @@ impl<'a> Plan<'a> {
         if let Some(wanted) = self.planned.versioning {
             self.changes.push(Change::of_field("versioning", found.versioning.map(Value::from), Some(wanted.into())));
         }
-        if let Some(wanted) = settings::new_retention(self.spec, found) {
+        if let Some(lock) = settings::new_lock(self.spec, found) {
+            let wanted = lock.default_retention;
             let change = match self.spec.retention {
                 Some(_) => Change::of_field("retention", found.default_retention().map(|old| json!(old)), Some(json!(wanted))),
                 None => Change::of_field("locking", None, Some(true.into())),
@@ -194,8 +197,12 @@ impl<'a> Plan<'a> {
             }
         }
         let from = stored.map(|text| stored::shown(field, text));
-        let to = Some(json!(self.spec)[field.name()].take());
-        let mut change = Change::of_field(field.name(), from, to);
+        let to = match json!(self.spec)[field.name()].take() {
+            // `publicRead` stands for a value of `public`.
+            Value::Null => stored::shown(field, &wanted),
+            written => written,
+        };
+        let mut change = Change::of_field(field.name(), from, Some(to));
         if field == Field::Lifecycle && !self.is_new {
             change = change.because("the rules also delete existing data");
         }

@@ -174,10 +174,14 @@ impl Exporter<'_> {
             api::Versioning::Suspended => Some(false),
         };
         spec.quota = quota_field(bucket.quota);
-        let retention = bucket.object_lock.and_then(|lock| lock.default_retention);
-        match retention {
-            Some(LOCKING) => spec.locking = Some(true),
-            other => spec.retention = other.map(retention_field),
+        match bucket.object_lock.map(|lock| lock.default_retention) {
+            None => {}
+            Some(Some(LOCKING)) => spec.locking = Some(true),
+            Some(Some(other)) => spec.retention = Some(retention_field(other)),
+            Some(None) => {
+                spec.locking = Some(true);
+                spec.locking_default_retention = Some(false);
+            }
         }
         let policy = self.gateway.policy(&bucket.tenant, &name).await?;
         let level = api::BlockLevel { tenant: Some(bucket.tenant.clone()), bucket: Some(bucket.name.clone()) };
@@ -217,9 +221,6 @@ impl Exporter<'_> {
         block: api::PublicAccessBlock,
     ) -> Vec<String> {
         let mut omitted = Vec::new();
-        if bucket.object_lock.is_some_and(|lock| lock.default_retention.is_none()) {
-            omitted.push("Object Lock without a default retention".to_owned());
-        }
         if let Some(text) = policy {
             omitted.push(with_digest("the bucket policy", text));
         }

@@ -24,14 +24,9 @@ use crate::secrets::credentials_name;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// How many errors a result lists.
 const ERRORS_MAX: usize = 50;
-const BUCKET_FIELDS: &str = "apiVersion kind metadata spec status";
+const BUCKET_FIELDS: &str = "apiVersion appVersion kind metadata spec status";
 const METADATA_FIELDS: &str = "name namespace labels annotations uid resourceVersion generation generateName selfLink \
     creationTimestamp deletionTimestamp deletionGracePeriodSeconds finalizers ownerReferences managedFields";
-/// The fields that need Kubernetes, with the reason.
-const NEED_KUBERNETES: [(&str, &str); 2] = [
-    ("serviceAccounts", "needs Kubernetes, which issues the tokens. Remove it, and see `cairn admin role create --help`"),
-    ("storagePool", "needs Kubernetes, where it selects an operator. Remove it: the command's options select the store"),
-];
 
 /// The checks that belong to higher layers.
 #[derive(Clone, Copy)]
@@ -328,15 +323,18 @@ impl Reader<'_> {
         };
         let mut errors: Vec<_> =
             self.schema.check(&mut json).iter().take(ERRORS_MAX).map(|fault| document.at(&fault.path, &fault.message)).collect();
-        let is_set = |field: &str| {
-            json.get(field).is_some_and(|value| value != "" && value.as_array().is_none_or(|list| !list.is_empty()))
-        };
-        let refused = NEED_KUBERNETES.into_iter().filter(|(field, _)| is_set(field));
-        errors.extend(refused.map(|(field, reason)| document.at(&["spec", field], reason)));
+        if json["serviceAccounts"].as_array().is_some_and(|accounts| !accounts.is_empty()) {
+            let reason = "needs Kubernetes, which issues the tokens. Remove it, and see `cairn admin role create --help`";
+            errors.push(document.at(&["spec", "serviceAccounts"], reason));
+        }
         if !errors.is_empty() {
             return Err(errors);
         }
         let spec: BucketSpec = serde_json::from_value(json).map_err(|error| vec![document.at(&["spec"], error)])?;
+        if spec.storage_pool.is_some() {
+            let message = "has no effect here. A pool names a store, and the command's options select the store";
+            self.warnings.push(document.at(&["spec", "storagePool"], message));
+        }
         for user in spec.users.keys() {
             errors.extend(check_user_name(user).err().map(|cause| document.at(&["spec", "users", user], cause)));
         }

@@ -73,15 +73,18 @@ fn holds(expression: &str, value: &Value) -> Option<bool> {
     let has = |field| value.get(field).is_some();
     let text = value.as_str().unwrap_or_default();
     let is_suspended = value["versioning"] == false;
+    let has_fixed_retention = value["locking"] == true && value["lockingDefaultRetention"] != false;
     let has_users = value["users"].as_object().is_some_and(|users| !users.is_empty());
     let actions = ["expireDays", "noncurrentExpireDays", "abortUploadDays", "transition", "noncurrentTransition"];
     let results = [
         ("!has(self.locking) || !self.locking || !has(self.versioning)", value["locking"] != true || !is_suspended),
-        // This rule needs the previous value, so the comparison with the store checks it.
+        // These rules need the previous value. The comparison with the store refuses or shows such a change.
         ("(has(oldSelf.locking)", true),
+        ("(!has(oldSelf.lockingDefaultRetention)", true),
         ("!has(self.retention) || !has(self.versioning)", !has("retention") || !is_suspended),
-        ("!has(self.retention) || !has(self.locking)", !has("retention") || value["locking"] != true),
+        ("!has(self.retention) || !has(self.locking)", !has("retention") || !has_fixed_retention),
         ("!has(self.replication) || !has(self.versioning)", !has("replication") || !is_suspended),
+        ("!has(self.publicRead)", value["publicRead"] != true || !has("public")),
         ("!has(self.defaultUser)", value["defaultUser"] != false || has_users),
         // The nulls are removed by now, and the reader has reported them.
         (blanks::RULE_START, true),

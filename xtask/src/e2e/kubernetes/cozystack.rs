@@ -1,4 +1,4 @@
-//! Cozystack's per-user Secrets: their contents, their lifetime, and collisions of their names.
+//! Cozystack's fields, and its per-user Secrets: their contents, their lifetime, and collisions of their names.
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::super::Suite;
 use super::fixture::{Fixture, READY, bucket, condition, decode, message};
 use super::manifests::expect;
+use super::s3::{BODY, get_anonymously};
 
 const NAMESPACE: &str = "cozy";
 
@@ -14,6 +15,7 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
     suite.check("each user's Cozystack Secrets hold its key and are removed with it", |suite| lifetime(fixture, suite))?;
     suite.check("defaultUser: false leaves only the keys of the listed users", |suite| without_default_user(fixture, suite))?;
+    suite.check("a Bucket with every field of Cozystack's is public, and locks no version", |suite| fields(fixture, suite))?;
     suite.check("a collision of Cozystack Secret names leaves every Bucket ready", |suite| collisions(fixture, suite))
 }
 
@@ -112,6 +114,32 @@ fn without_default_user(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
     fixture
         .shell(suite, &format!("kubectl --namespace {NAMESPACE} delete buckets.apps.cozystack.io reports --timeout=60s"))
         .map(drop)
+}
+
+fn fields(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let spec = json!({
+        "locking": true, "lockingDefaultRetention": false, "publicRead": true, "ui": true, "schedulingClass": "",
+        "storagePool": "", "users": { "app.v2": {} },
+    });
+    let mut resource = bucket("exported", &spec);
+    resource["appVersion"] = "0.1.0".into();
+    fixture.apply(suite, NAMESPACE, &resource)?;
+    fixture.shell(suite, &format!("{READY}/exported --for=condition=Configured --namespace {NAMESPACE}"))?;
+    let key = fixture.key(suite, NAMESPACE, "exported-app.v2-credentials")?;
+    key.put(suite, "exported/note")?.ok()?;
+    let lock = key.get(suite, "exported?object-lock=")?.ok()?;
+    ensure!(lock.elements("ObjectLockEnabled") == ["Enabled"] && lock.elements("Days").is_empty(), "{lock:?}");
+    let found = fixture.get(suite, NAMESPACE, "buckets.apps.cozystack.io exported")?;
+    let url = format!("{}note", found["status"]["publicURL"].as_str().context("the Bucket has no publicURL")?);
+    Fixture::until("the object is public", || Ok(get_anonymously(suite, &url, "Accept: */*")?.body == BODY))?;
+
+    let patch = |spec: Value| {
+        format!("kubectl -n {NAMESPACE} patch buckets.apps.cozystack.io exported --type=merge -p '{}'", json!({ "spec": spec }))
+    };
+    let without_field = patch(json!({ "lockingDefaultRetention": null }));
+    suite.fails_with(&mut fixture.command(suite, &without_field), "lockingDefaultRetention cannot be changed")?;
+    fixture.shell(suite, &patch(json!({ "publicRead": false })))?;
+    Fixture::until("the object is private", || Ok(get_anonymously(suite, &url, "Accept: */*")?.status == 403))
 }
 
 fn collisions(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {

@@ -36,6 +36,22 @@ fn each_form_of_a_manifest_gives_the_same_bucket() {
 }
 
 #[test]
+fn a_bucket_that_cozystack_has_exported_is_valid() {
+    let defaults = "appVersion: 0.1.0\nspec:\n  locking: false\n  lockingDefaultRetention: true\n  publicRead: false\n  \
+        schedulingClass: ''\n  storagePool: ''\n  ui: true\n  users: {}\n";
+    let plain = parsed(&format!("{HEAD}{defaults}")).unwrap();
+    assert!(plain.warnings.is_empty() && !plain.buckets[0].is_public() && !plain.buckets[0].spec.has_fixed_retention());
+
+    let spec = "spec: {publicRead: true, storagePool: ssd, schedulingClass: near, ui: false, users: {app.v2: {}}}\n";
+    let public = parsed(&format!("{HEAD}{spec}")).unwrap();
+    assert_eq!(document::wanted(Field::Public, &public.buckets[0].spec).as_deref(), Some(r#"[""]"#));
+    assert!(public.warnings.len() == 1 && public.warnings[0].contains("spec.storagePool: has no effect"), "{public:?}");
+
+    let spec = "spec: {locking: true, lockingDefaultRetention: false, retention: {mode: GOVERNANCE, days: 1}}\n";
+    assert!(!parsed(&format!("{HEAD}{spec}")).unwrap().buckets[0].spec.has_fixed_retention());
+}
+
+#[test]
 fn an_error_has_its_line_and_its_cause() {
     for (rest, expected) in [
         ("spec:\n  lifecyle:\n  - prefix: a/\n", "b.yaml:6: spec.lifecyle: unknown field. Did you mean lifecycle?"),
@@ -57,7 +73,8 @@ fn an_error_has_its_line_and_its_cause() {
         ("spec: {locking: true, versioning: false}\n", "locking requires versioning"),
         ("spec: {defaultUser: false}\n", "requires at least one entry in users"),
         ("spec:\n  serviceAccounts: [{name: web}]\n", "b.yaml:6: spec.serviceAccounts: needs Kubernetes"),
-        ("spec: {storagePool: fast}\n", "spec.storagePool: needs Kubernetes"),
+        ("spec: {publicRead: true, public: {prefixes: [img/]}}\n", "set either publicRead or public"),
+        ("spec:\n  users:\n    a..b: {}\n", "invalid user name"),
         ("spec:\nversioning: true\n", "b.yaml:6: versioning: belongs into spec"),
         ("namespace: shop\n", "b.yaml:5: namespace: belongs into metadata. Indent it"),
         ("spec:\n  quota: {}\n  size: 1Gi\n", "b.yaml:7: spec.size: belongs into quota. Indent it"),
@@ -135,6 +152,7 @@ fn a_blank_protection_is_an_error() {
         "spec:\n  users: {a: {}}\n  defaultUser:",
         "  annotations:\n    apps.cozystack.io/default-key:",
         "spec:\n  locking:",
+        "spec:\n  locking: true\n  lockingDefaultRetention:",
         "  uid: a\nspec:\n  encryption:\n    kmsKey:",
         "spec:\n  quota:\n    size:",
         "spec:\n  lifecycle:\n  - prefix: a/\n    noncurrentExpireDays: 1\n    keepNoncurrentVersions:",
