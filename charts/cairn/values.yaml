@@ -379,7 +379,8 @@ cosi:
   enabled: false
   # Driver pods. The sidecar of one is the leader, and the others stand by.
   replicas: 1
-  # Name of the driver, which must be unique in the cluster. Never change it.
+  # Name of the driver, which must be unique in the cluster. Never change it. With the name that Cozystack demands,
+  # `TENANT.seaweedfs.objectstorage.k8s.io`, the chart also creates the classes `NAME-lock-noretention` and `NAME-public`.
   driverName: cairn.objectstorage.k8s.io
   # Name of the BucketClass and the BucketAccessClass. The chart also creates `NAME-lock` and `NAME-readonly`.
   className: cairn

@@ -3,5 +3,6 @@ image:
   repository: registry.example/cairn
 cosi:
   enabled: true
+  driverName: tenant-root.seaweedfs.objectstorage.k8s.io
   className: tenant-root
   pools: [ssd]

@@ -4,6 +4,17 @@
 {{- $component := dict "root" . "component" "cosi" "usesApi" true -}}
 {{- $metadata := include "cairn.metadata" $component -}}
 {{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" .Release.Namespace) -}}
+{{- /* The namespace of the SeaweedFS whose driver name this is, if any. Both drivers would handle the same claims. */ -}}
+{{- $provider := "" -}}
+{{- if hasSuffix ".seaweedfs.objectstorage.k8s.io" $cosi.driverName -}}
+  {{- $provider = trimSuffix ".seaweedfs.objectstorage.k8s.io" $cosi.driverName -}}
+  {{- range (lookup "apps/v1" "Deployment" $provider "").items -}}
+    {{- $isDriver := eq (dig "metadata" "labels" "app.kubernetes.io/component" "" .) "objectstorage-provisioner" -}}
+    {{- if and $isDriver (or .spec.replicas (dig "status" "replicas" 0 .)) -}}
+      {{- fail (printf "cosi.driverName: SeaweedFS's driver still runs under this name, in the Deployment %s/%s. Stop it first. See docs/how-to/cozystack.md#stop-seaweedfss-driver" $provider .metadata.name) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -131,11 +142,23 @@ spec:
   policyName: {{ $cosi.driverName | quote }}
   validationActions: [Deny]
 {{- /* The class names and parameters that Cozystack's bucket chart expects. */}}
+{{- $lock := dict "objectLockEnabled" "true" }}
+{{- $retention := dict "objectLockRetentionMode" "COMPLIANCE" "objectLockRetentionDays" "365" }}
+{{- $buckets := dict "" dict "-lock" (merge $retention $lock) }}
+{{- $accesses := dict "" "readwrite" "-readonly" "readonly" }}
+{{- if $provider }}
+{{- $_ := set $buckets "-lock-noretention" $lock }}
+{{- $_ = set $accesses "-public" "public-read" }}
+{{- end }}
 {{- range $pool := prepend ($cosi.pools | default list) "" }}
 {{- $class := list $cosi.className $pool | compact | join "-" }}
-{{- $disk := ternary (dict "disk" $pool) dict (ne $pool "") }}
-{{- $lock := dict "objectLockEnabled" "true" "objectLockRetentionMode" "COMPLIANCE" "objectLockRetentionDays" "365" }}
-{{- range $suffix, $parameters := dict "" $disk "-lock" (merge $lock $disk) }}
+{{- range $other := $cosi.pools }}
+  {{- $suffix := trimPrefix $class (printf "%s-%s" $cosi.className $other) }}
+  {{- if and (ne $other $pool) (or (hasKey $buckets $suffix) (hasKey $accesses $suffix)) }}
+    {{- fail (printf "cosi.pools: %q would take the name of another class, %s%s. Choose another name" $other $class $suffix) }}
+  {{- end }}
+{{- end }}
+{{- range $suffix, $parameters := $buckets }}
 ---
 apiVersion: objectstorage.k8s.io/v1alpha1
 kind: BucketClass
@@ -143,12 +166,12 @@ metadata:
   name: {{ print $class $suffix | quote }}
   {{- $metadata | nindent 2 }}
 driverName: {{ $cosi.driverName | quote }}
-deletionPolicy: {{ ternary "Retain" "Delete" (eq $suffix "-lock") }}
-{{- with $parameters }}
+deletionPolicy: {{ ternary "Delete" "Retain" (eq $suffix "") }}
+{{- with merge (ternary (dict "disk" $pool) dict (ne $pool "")) $parameters }}
 parameters: {{ toJson . }}
 {{- end }}
 {{- end }}
-{{- range $suffix, $policy := dict "" "readwrite" "-readonly" "readonly" }}
+{{- range $suffix, $policy := $accesses }}
 ---
 apiVersion: objectstorage.k8s.io/v1alpha1
 kind: BucketAccessClass

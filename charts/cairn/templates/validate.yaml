@@ -93,11 +93,6 @@
 {{- if and (.Values.cosi).enabled .Values.operator.watchNamespaces }}
   {{- fail "cosi.enabled cannot be combined with operator.watchNamespaces, because COSI's sidecar needs the Secrets of every namespace" }}
 {{- end }}
-{{- range (.Values.cosi).pools }}
-  {{- if regexMatch "(^|-)(lock|readonly)$" . }}
-    {{- fail (printf "cosi.pools: %q ends like the name of another class. Choose another name" .) }}
-  {{- end }}
-{{- end }}
 
 {{- with .Values.s3.websiteDomain }}
   {{- if has . ($.Values.s3.domains | default list) }}

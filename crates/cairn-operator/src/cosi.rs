@@ -4,15 +4,18 @@
 //!
 //! - A bucket belongs to the namespace that first claimed it. No other namespace gets a key for it or deletes it.
 //! - A repeated grant returns the same key.
-//! - A key is revoked when its BucketAccess is deleted, even if the sidecar never asks for that.
+//! - A key is revoked when its BucketAccess is deleted, even if the sidecar never asks for that. Public access ends likewise.
+//! - Of what SeaweedFS's driver has made, it touches only the imported keys, and the buckets whose ID was changed (ADR 129).
 //!
-//! `grpc` and `wire` are the protocol, `parameters` and `resources` read a call's inputs, and `driver` and `keys` carry it out.
+//! `grpc` and `wire` are the protocol, `parameters` and `resources` read a call's inputs, and `driver`, `keys` and `public` carry
+//! it out.
 
 mod driver;
 mod grpc;
 mod keys;
 mod metrics;
 mod parameters;
+mod public;
 mod resources;
 mod wire;
 

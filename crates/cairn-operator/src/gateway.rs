@@ -1,6 +1,7 @@
 //! The operator's interface to the gateways: the admin API, and S3 probes with a user's key.
 
 mod client;
+mod cosi;
 mod manifests;
 
 pub use cairn_admin_api::{Access, Quota};
@@ -202,7 +203,7 @@ impl BucketState {
 /// What a key or a role may do in its bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permissions {
-    /// The level of access.
+    /// The level of access. [`Access::Administer`] adds to writing only the changes of the bucket's Object Lock settings.
     pub access: Access,
     /// Limits it to the objects under this prefix.
     pub prefix: Option<String>,

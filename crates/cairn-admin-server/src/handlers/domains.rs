@@ -1,8 +1,11 @@
 //! Custom domains: host names that serve one bucket.
+//!
+//! The name of a COSI claim's bucket is stored like a domain, so that anonymous clients can use it outside the default tenant
+//! (ADR 129). It has one label, so it never matches a host name.
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints};
+use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints, ends_with_uid};
 use cairn_s3::http::target::custom_domain_name;
 use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use cairn_store::directory::{TenantNames, find_tenant};
@@ -30,6 +33,11 @@ pub async fn list(services: &Services, after: Option<String>, limit: u32) -> Api
 /// Adding the same domain again succeeds.
 pub async fn add(author: &Author, services: &Services, request: NewDomain) -> ApiResult<Domain> {
     let name = parse_name(&request.domain)?;
+    if ends_with_uid(&name) && (name != request.bucket || request.website) {
+        return Err(ApiError::invalid(format!(
+            "{name} can name only the S3 API of the bucket {name}. Use a host name such as cdn.example.org"
+        )));
+    }
     if services.endpoints.is_own(&name) {
         return Err(ApiError::invalid(format!(
             "the service itself uses {name} (--domain, --website-domain or --public-url); choose a name outside those domains"
@@ -64,6 +72,9 @@ pub async fn remove(author: &Author, services: &Services, domain: &str) -> ApiRe
 }
 
 fn parse_name(text: &str) -> ApiResult<String> {
+    if ends_with_uid(text) {
+        return Ok(text.to_owned());
+    }
     // A domain is served on every port, so a port here would be a restriction that is not enforced.
     let name = if text.contains(':') { None } else { custom_domain_name(text.trim()) };
     name.ok_or_else(|| {

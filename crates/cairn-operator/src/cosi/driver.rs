@@ -14,7 +14,7 @@ use super::grpc::{Code, Status};
 use super::keys::{GRANT_TIMEOUT, Grant};
 use super::resources::{self, Resources, first_claim_uid};
 use super::{Settings, parameters, wire};
-use crate::gateway::{Gateway, GatewayError};
+use crate::gateway::{Credentials, Gateway, GatewayError};
 use crate::provision::{Tenants, provide_bucket, remove_bucket};
 
 /// The state that all calls share.
@@ -45,7 +45,12 @@ impl FromStr for BucketId {
     fn from_str(text: &str) -> Result<Self, Status> {
         let parts = text.split_once('/').filter(|(owner, _)| is_namespace_name(owner));
         let id = parts.and_then(|(owner, name)| Some(Self { owner: owner.to_owned(), name: name.parse().ok()? }));
-        id.ok_or_else(|| Code::InvalidArgument.because(format!("{text:?} is not a bucket ID of Cairn, which is NAMESPACE/NAME")))
+        id.ok_or_else(|| {
+            Code::InvalidArgument.because(format!(
+                "{text:?} is not a bucket ID of Cairn, which is NAMESPACE/NAME. To move a bucket of SeaweedFS's driver to Cairn, \
+                 see docs/how-to/cozystack.md"
+            ))
+        })
     }
 }
 
@@ -134,13 +139,15 @@ impl Driver {
         })
     }
 
+    /// Returns the tenant that is bound to a namespace, if both exist.
+    pub async fn tenant_of(&self, namespace: &str) -> Result<Option<String>, Status> {
+        let Some(found) = self.resources.namespace(namespace).await? else { return Ok(None) };
+        Ok(self.tenants.find(&self.gateway, namespace, &found.uid().unwrap_or_default()).await?)
+    }
+
     /// Returns the tenant of the bucket's owner. A recreated namespace is not that owner, unless it has adopted the tenant.
     async fn tenant(&self, id: &BucketId) -> Result<String, Status> {
-        let tenant = match self.resources.namespace(&id.owner).await? {
-            Some(namespace) => self.tenants.find(&self.gateway, &id.owner, &namespace.uid().unwrap_or_default()).await?,
-            None => None,
-        };
-        tenant.ok_or_else(|| {
+        self.tenant_of(&id.owner).await?.ok_or_else(|| {
             Code::PermissionDenied.because(format!(
                 "the namespace that owns the bucket {id} no longer exists. A new one can take over with `cairn admin tenant \
                  adopt TENANT --uid UID`"
@@ -183,7 +190,7 @@ impl Driver {
         if request.authentication_type == wire::IAM {
             return Err(Code::InvalidArgument.because("authenticationType IAM is not supported; use a class with Key"));
         }
-        let permissions = parameters::access(&request.parameters)?;
+        let policy = parameters::access(&request.parameters)?;
         let live = || self.resources.live_accounts(Some(&id.owner));
         let denied = || {
             Code::PermissionDenied
@@ -195,22 +202,29 @@ impl Driver {
         let tenant = self.tenant(&id).await?;
         // Check that a Bucket resource has the bucket's name, because the sidecar gives clients the resource's name as the name
         // of the bucket.
-        self.bucket_resource(&id.name).await?;
+        let permissions = policy.permissions(&self.bucket_resource(&id.name).await?.parameters);
         if self.gateway.bucket(&tenant, &id.name).await?.is_none() {
             return Err(Code::NotFound.because(format!("the tenant {tenant} has no bucket {}", id.name)));
         }
-        let grant = Grant::new(tenant, &id, &request.name);
-        let credentials = self.provide_key(&grant, &id.name, &permissions).await?;
+        let grant = Grant { is_public: permissions.is_none(), ..Grant::new(tenant, &id, &request.name) };
+        let credentials = if let Some(permissions) = &permissions {
+            self.provide_key(&grant, &id.name, permissions).await?
+        } else {
+            self.publish(&grant, &id.name).await?;
+            Credentials { access_key_id: String::new(), secret_access_key: String::new() }
+        };
         // Check again. If the BucketAccess was deleted meanwhile, its cleanup may have run before the key existed.
         if !live().await?.contains(&request.name) {
-            self.revoke_key(&grant).await?;
+            self.withdraw(&grant).await?;
             return Err(denied());
         }
         // The sidecar never updates a Secret, so it must not get a key or an endpoint that does not work.
         let endpoint = &self.settings.endpoint;
-        let probed = self.gateway.probe(endpoint, &id.name, &permissions, &credentials).await;
-        probed.map_err(|message| Code::Unavailable.because(message))?;
-        tracing::info!(bucket = %id, account = request.name, access = ?permissions.access, "granted an access");
+        if let Some(permissions) = &permissions {
+            let probed = self.gateway.probe(endpoint, &id.name, permissions, &credentials).await;
+            probed.map_err(|message| Code::Unavailable.because(message))?;
+        }
+        tracing::info!(bucket = %id, account = request.name, access = ?policy, "granted an access");
         let secrets = [
             ("endpoint", endpoint.url()),
             ("region", endpoint.region.clone()),
@@ -229,7 +243,15 @@ impl Driver {
         // The sidecar also sends the BucketAccesses of other drivers. A foreign bucket ID must fail here, because success would
         // release the BucketAccess before its own driver has seen it.
         let id: BucketId = request.bucket_id.parse()?;
-        self.revoke_key(&Grant::new(self.tenant(&id).await?, &id, &request.account_id)).await
+        let tenant = self.tenant(&id).await?;
+        let account = &request.account_id;
+        let key = Grant::new(tenant.clone(), &id, account);
+        let public = Grant { is_public: true, ..key.clone() };
+        if self.public_grants().await?.contains(&public) {
+            return self.withdraw(&public).await;
+        }
+        self.withdraw(&key).await?;
+        self.withdraw(&Grant::imported(tenant, account, account)).await
     }
 }
 

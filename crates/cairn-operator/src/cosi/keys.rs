@@ -3,6 +3,8 @@
 //! The gateway reveals a secret only once, but a repeated grant must return it again. The driver therefore generates the key,
 //! stores it in a Secret of its own namespace, and then imports it. The Secret outlives the key by a minute or two, so
 //! the Secrets list every key that may need revoking, even one that a concurrent grant imports after the revocation.
+//!
+//! A public access, and a key that an administrator has imported from SeaweedFS, have such a Secret too. It holds no key.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -24,6 +26,7 @@ use crate::gateway::{Credentials, GatewayError, Key, Permissions};
 /// The labels of a Secret.
 const DRIVER: &str = "cosi.cairn/driver";
 const ACCOUNT: &str = "cosi.cairn/account";
+const PUBLIC: &str = "cosi.cairn/public";
 /// The annotations of a Secret.
 const TENANT: &str = "cosi.cairn/tenant";
 const DESCRIPTION: &str = "cosi.cairn/description";
@@ -39,27 +42,43 @@ pub const GRANT_TIMEOUT: Duration = Duration::from_secs(40);
 /// How many deletions the watch handles at once.
 const CONCURRENCY: usize = 16;
 
-/// Identifies the key of one BucketAccess.
+/// Identifies the key or the public access of one BucketAccess.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Grant {
-    tenant: String,
-    account: String,
-    issuer: KeyIssuer,
+    pub tenant: String,
+    pub account: String,
+    pub issuer: KeyIssuer,
+    pub is_public: bool,
+}
+
+/// The issuer of the keys that `cairn admin import users` makes for an identity of SeaweedFS.
+fn imported_from_seaweedfs(user: &str) -> KeyIssuer {
+    KeyIssuer::Import { product: "SeaweedFS".to_owned(), source: None, user: user.to_owned() }
 }
 
 impl Grant {
     pub fn new(tenant: String, bucket: &BucketId, account: &str) -> Self {
         let issuer = KeyIssuer::Cosi { bucket: bucket.to_string(), account: account.to_owned() };
-        Self { tenant, account: account.to_owned(), issuer }
+        Self { tenant, account: account.to_owned(), issuer, is_public: false }
+    }
+
+    /// The imported keys of the identity that SeaweedFS's driver has created for a BucketAccess.
+    pub fn imported(tenant: String, account: &str, identity: &str) -> Self {
+        Self { tenant, account: account.to_owned(), issuer: imported_from_seaweedfs(identity), is_public: false }
     }
 
     /// Reads the metadata that [`Self::metadata`] wrote.
     fn of_secret(secret: &ObjectMeta) -> Option<Self> {
         let annotation = |name: &str| secret.annotations.as_ref()?.get(name).cloned();
-        let account = secret.labels.as_ref()?.get(ACCOUNT)?.clone();
-        let grant =
-            Self { tenant: annotation(TENANT)?, account, issuer: sentences::described_issuer(&annotation(DESCRIPTION)?, None) };
-        (matches!(grant.issuer, KeyIssuer::Cosi { .. }) && secret.name == Some(grant.secret_name())).then_some(grant)
+        let labels = secret.labels.as_ref()?;
+        let grant = Self {
+            tenant: annotation(TENANT)?,
+            account: labels.get(ACCOUNT)?.clone(),
+            issuer: sentences::described_issuer(&annotation(DESCRIPTION)?, None),
+            is_public: labels.contains_key(PUBLIC),
+        };
+        let is_of_access = matches!(grant.issuer, KeyIssuer::Cosi { .. } | KeyIssuer::Import { .. });
+        (is_of_access && secret.name == Some(grant.secret_name())).then_some(grant)
     }
 
     fn secret_name(&self) -> String {
@@ -67,9 +86,13 @@ impl Grant {
     }
 
     fn metadata(&self, driver: &str) -> ObjectMeta {
+        let mut labels = map([(DRIVER, driver), (ACCOUNT, &self.account)]);
+        if self.is_public {
+            labels.insert(PUBLIC.to_owned(), "true".to_owned());
+        }
         ObjectMeta {
             name: Some(self.secret_name()),
-            labels: Some(map([(DRIVER, driver), (ACCOUNT, &self.account)])),
+            labels: Some(labels),
             annotations: Some(map([(TENANT, &self.tenant), (DESCRIPTION, &self.issuer.description())])),
             ..ObjectMeta::default()
         }
@@ -143,11 +166,49 @@ impl Driver {
         Ok(Credentials { access_key_id: text(ACCESS_KEY_ID)?, secret_access_key: text(SECRET_ACCESS_KEY)? })
     }
 
-    /// Revokes the grant's key. Succeeds if it does not exist.
-    pub async fn revoke_key(&self, grant: &Grant) -> Result<(), Status> {
-        for key in self.gateway.keys(&grant.tenant, &grant.issuer.description()).await? {
+    /// Creates the Secret of a grant for which the driver generates no key, unless it exists.
+    pub async fn record(&self, grant: &Grant) -> Result<(), Status> {
+        let new = Secret { metadata: grant.metadata(&self.settings.name), immutable: Some(true), ..Secret::default() };
+        match self.resources.secrets().create(&PostParams::default(), &new).await {
+            Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
+            outcome => Ok(outcome.map(drop)?),
+        }
+    }
+
+    /// Records each imported key that belongs to a BucketAccess of its tenant's namespace, so that it is revoked with that
+    /// BucketAccess. The driver never revokes an imported key only because it finds no BucketAccess for it.
+    async fn adopt_imported_keys(&self) -> Result<(), Status> {
+        let recorded: HashSet<_> = self.grants(None).await?.into_iter().map(|grant| grant.account).collect();
+        let mut accesses = self.resources.granted_accesses().await?;
+        accesses.retain(|access| !recorded.contains(&access.account));
+        if accesses.is_empty() {
+            return Ok(());
+        }
+        let users = self.gateway.imported_users(imported_from_seaweedfs("ba-").description()).await?;
+        for access in accesses {
+            if let Some(tenants) = users.get(&access.account_id)
+                && let Some(tenant) = self.tenant_of(&access.namespace).await?
+                && tenants.contains(&tenant)
+            {
+                self.record(&Grant::imported(tenant, &access.account, &access.account_id)).await?;
+                tracing::info!(namespace = access.namespace, account = access.account, "adopted an imported key");
+            }
+        }
+        Ok(())
+    }
+
+    /// Revokes the grant's keys, or ends its public access. Succeeds if there is nothing to withdraw.
+    pub async fn withdraw(&self, grant: &Grant) -> Result<(), Status> {
+        if grant.is_public {
+            return self.unpublish(grant).await;
+        }
+        let description = grant.issuer.description();
+        let mut keys = self.gateway.keys(&grant.tenant, &description).await?;
+        // The name of one imported user can be the start of another's.
+        keys.retain(|key| key.issuer.description() == description);
+        for key in keys {
             self.gateway.revoke_key(&key.access_key_id).await?;
-            tracing::info!(key = key.access_key_id, description = key.issuer.description(), "revoked an access");
+            tracing::info!(key = key.access_key_id, description, "revoked an access");
         }
         Ok(())
     }
@@ -161,8 +222,17 @@ impl Driver {
 
     /// Lists the grants that have a Secret, of one account or of all.
     async fn grants(&self, account: Option<&str>) -> Result<Vec<Grant>, Status> {
+        self.grants_with(account.map(|account| format!("{ACCOUNT}={account}"))).await
+    }
+
+    /// Lists the public accesses that have a Secret.
+    pub async fn public_grants(&self) -> Result<Vec<Grant>, Status> {
+        self.grants_with(Some(PUBLIC.to_owned())).await
+    }
+
+    async fn grants_with(&self, label: Option<String>) -> Result<Vec<Grant>, Status> {
         let mut selector = format!("{DRIVER}={}", self.settings.name);
-        selector.extend(account.map(|account| format!(",{ACCOUNT}={account}")));
+        selector.extend(label.map(|label| format!(",{label}")));
         let secrets = self.resources.secrets().list_metadata(&ListParams::default().labels(&selector)).await?;
         // Ignore the tenants of other clusters. A Secret that was restored from another cluster's backup holds a key that is
         // still in use there.
@@ -205,6 +275,7 @@ impl Driver {
 
     /// Revokes every key whose BucketAccess is gone or is being deleted.
     async fn sweep(&self) -> HashSet<Grant> {
+        self.adopt_imported_keys().await.unwrap_or_else(|error| self.report(&error));
         let orphans = async {
             // List the Secrets first. A Secret is created after its BucketAccess, so a new key is never mistaken for an orphan.
             let mut grants = self.grants(None).await?;
@@ -219,7 +290,7 @@ impl Driver {
     async fn clean_up(&self, grants: Result<Vec<Grant>, Status>) -> HashSet<Grant> {
         let mut revoked = HashSet::new();
         for grant in grants.inspect_err(|error| self.report(error)).unwrap_or_default() {
-            match self.revoke_key(&grant).await {
+            match self.withdraw(&grant).await {
                 Ok(()) => {
                     revoked.insert(grant);
                 }
@@ -248,5 +319,13 @@ mod tests {
         // An empty description would select every key of the tenant.
         metadata.annotations.as_mut().unwrap().insert(DESCRIPTION.to_owned(), String::new());
         assert_eq!(Grant::of_secret(&metadata), None, "an edited Secret is ignored");
+    }
+
+    #[test]
+    fn secret_identifies_a_public_access_and_an_imported_key() {
+        let public = Grant { is_public: true, ..Grant::new("shop.prod".to_owned(), &"shop/photos".parse().unwrap(), "ba-1") };
+        for grant in [public, Grant::imported("shop.prod".to_owned(), "ba-2", "ba-1")] {
+            assert_eq!(Grant::of_secret(&grant.metadata("cairn.objectstorage.k8s.io")), Some(grant));
+        }
     }
 }

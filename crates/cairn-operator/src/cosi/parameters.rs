@@ -5,7 +5,7 @@ use cairn_types::records::RetentionPeriod;
 
 use super::grpc::{Code, Status};
 use super::wire::Parameters;
-use crate::gateway::Permissions;
+use crate::gateway::{Access, Permissions};
 
 const ACCESS_POLICY: &str = "accessPolicy";
 const DISK: &str = "disk";
@@ -15,6 +15,31 @@ const DAYS: &str = "objectLockRetentionDays";
 const YEARS: &str = "objectLockRetentionYears";
 
 const DAYS_PER_YEAR: u32 = 365;
+
+/// What a BucketAccess asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccessPolicy {
+    ReadWrite,
+    ReadOnly,
+    /// No key. Anyone may download the objects.
+    PublicRead,
+}
+
+impl AccessPolicy {
+    /// The permissions of its key, if it has one, in a bucket that was created with these parameters.
+    pub fn permissions(self, bucket: &Parameters) -> Option<Permissions> {
+        // Such a class leaves the default retention to the application.
+        let has_open_lock =
+            value(bucket, LOCK).is_some_and(|text| text.eq_ignore_ascii_case("true")) && value(bucket, MODE).is_none();
+        let access = match self {
+            Self::ReadWrite if has_open_lock => Access::Administer,
+            Self::ReadWrite => Access::Write,
+            Self::ReadOnly => Access::Read,
+            Self::PublicRead => return None,
+        };
+        Some(Permissions { access, prefix: None })
+    }
+}
 
 /// Reads the parameters of a bucket, and returns its Object Lock configuration. `disks` are the accepted values of `disk`.
 pub fn bucket(parameters: &Parameters, disks: &[String]) -> Result<Option<ObjectLock>, Status> {
@@ -38,14 +63,15 @@ pub fn bucket(parameters: &Parameters, disks: &[String]) -> Result<Option<Object
 }
 
 /// Reads the parameters of an access.
-pub fn access(parameters: &Parameters) -> Result<Permissions, Status> {
+pub fn access(parameters: &Parameters) -> Result<AccessPolicy, Status> {
     refuse_others(parameters, &[ACCESS_POLICY])?;
     // An empty value must not turn into the wider default.
     if parameters.contains_key(ACCESS_POLICY) && value(parameters, ACCESS_POLICY).is_none() {
-        return Err(invalid(format!("{ACCESS_POLICY} is empty; expected readwrite or readonly")));
+        return Err(invalid(format!("{ACCESS_POLICY} is empty; expected readwrite, readonly or public-read")));
     }
-    let is_readonly = choice(parameters, ACCESS_POLICY, &[("readwrite", false), ("readonly", true)])?;
-    Ok(Permissions::new(is_readonly.unwrap_or(false), None))
+    let policies =
+        [("readwrite", AccessPolicy::ReadWrite), ("readonly", AccessPolicy::ReadOnly), ("public-read", AccessPolicy::PublicRead)];
+    Ok(choice(parameters, ACCESS_POLICY, &policies)?.unwrap_or(AccessPolicy::ReadWrite))
 }
 
 fn invalid(message: String) -> Status {
@@ -64,11 +90,14 @@ fn value<'a>(parameters: &'a Parameters, name: &str) -> Option<&'a str> {
     parameters.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-fn choice<T: Copy>(parameters: &Parameters, name: &str, choices: &[(&str, T); 2]) -> Result<Option<T>, Status> {
+fn choice<T: Copy>(parameters: &Parameters, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, Status> {
     let Some(given) = value(parameters, name) else { return Ok(None) };
     match choices.iter().find(|(text, _)| text.eq_ignore_ascii_case(given)) {
         Some((_, chosen)) => Ok(Some(*chosen)),
-        None => Err(invalid(format!("{name} is {given:?}; expected {} or {}", choices[0].0, choices[1].0))),
+        None => {
+            let expected: Vec<_> = choices.iter().map(|(text, _)| *text).collect();
+            Err(invalid(format!("{name} is {given:?}; expected {}", expected.join(" or "))))
+        }
     }
 }
 
@@ -85,7 +114,6 @@ fn period(parameters: &Parameters, name: &str, days_per_unit: u32) -> Result<Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::Access;
 
     fn parameters(pairs: &[(&str, &str)]) -> Parameters {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -125,12 +153,31 @@ mod tests {
 
     #[test]
     fn a_mistake_never_widens_an_access() {
-        let level = |pairs: &[(&str, &str)]| access(&parameters(pairs)).map(|permissions| permissions.access).ok();
-        assert_eq!(level(&[]), Some(Access::Write));
-        assert_eq!(level(&[(ACCESS_POLICY, "readwrite")]), Some(Access::Write));
-        assert_eq!(level(&[(ACCESS_POLICY, "ReadOnly")]), Some(Access::Read));
-        for mistake in [(ACCESS_POLICY, "read-only"), (ACCESS_POLICY, ""), ("accesspolicy", "readonly")] {
-            assert_eq!(level(&[mistake]), None, "{mistake:?}");
+        let policy = |pairs: &[(&str, &str)]| access(&parameters(pairs)).ok();
+        assert_eq!(policy(&[]), Some(AccessPolicy::ReadWrite));
+        assert_eq!(policy(&[(ACCESS_POLICY, "readwrite")]), Some(AccessPolicy::ReadWrite));
+        assert_eq!(policy(&[(ACCESS_POLICY, "ReadOnly")]), Some(AccessPolicy::ReadOnly));
+        assert_eq!(policy(&[(ACCESS_POLICY, "public-read")]), Some(AccessPolicy::PublicRead));
+        for mistake in
+            [(ACCESS_POLICY, "read-only"), (ACCESS_POLICY, "public"), (ACCESS_POLICY, ""), ("accesspolicy", "readonly")]
+        {
+            assert_eq!(policy(&[mistake]), None, "{mistake:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_writer_without_a_default_retention_may_set_one() {
+        let open = [(LOCK, "true")];
+        let fixed = [(LOCK, "true"), (MODE, "COMPLIANCE"), (DAYS, "365")];
+        for (policy, bucket, expected) in [
+            (AccessPolicy::ReadWrite, &open[..], Some(Access::Administer)),
+            (AccessPolicy::ReadWrite, &fixed[..], Some(Access::Write)),
+            (AccessPolicy::ReadWrite, &[][..], Some(Access::Write)),
+            (AccessPolicy::ReadOnly, &open[..], Some(Access::Read)),
+            (AccessPolicy::PublicRead, &open[..], None),
+        ] {
+            let level = policy.permissions(&parameters(bucket)).map(|permissions| permissions.access);
+            assert_eq!(level, expected, "{policy:?} in {bucket:?}");
         }
     }
 }

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Namespace, Secret};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, ObjectMeta};
 use kube::{Api, Client, ResourceExt};
 
+use super::wire::Parameters;
 use crate::controller::OperatorError;
 
 /// A COSI Bucket.
@@ -16,6 +17,17 @@ pub struct Bucket {
     pub claim_namespace: String,
     /// The UID of its current claim.
     pub claim_uid: String,
+    /// The parameters that its class had when it was created.
+    pub parameters: Parameters,
+}
+
+/// A COSI BucketAccess that some driver has granted.
+pub struct GrantedAccess {
+    pub namespace: String,
+    /// Its [`account_name`].
+    pub account: String,
+    /// Its `status.accountID`. That differs from `account` if the BucketAccess was restored from a backup.
+    pub account_id: String,
 }
 
 /// A client for the resources that the driver reads.
@@ -84,7 +96,19 @@ impl Resources {
             id: text(&found, "/status/bucketID").to_owned(),
             claim_namespace: text(&found, "/spec/bucketClaim/namespace").to_owned(),
             claim_uid: text(&found, "/spec/bucketClaim/uid").to_owned(),
+            parameters: serde_json::from_value(found.data["spec"]["parameters"].clone()).unwrap_or_default(),
         }))
+    }
+
+    /// Returns the granted BucketAccesses of all namespaces, including those that are being deleted.
+    pub async fn granted_accesses(&self) -> Result<Vec<GrantedAccess>, kube::Error> {
+        let accesses = self.accesses(None).list(&ListParams::default()).await?;
+        let all = accesses.iter().map(|access| GrantedAccess {
+            namespace: access.namespace().unwrap_or_default(),
+            account: account_name(&access.metadata),
+            account_id: text(access, "/status/accountID").to_owned(),
+        });
+        Ok(all.filter(|access| !access.account_id.is_empty()).collect())
     }
 
     /// Returns the account names of the BucketAccesses that are not being deleted.

@@ -37,6 +37,12 @@ const PROBED_KEY: &str = ".cairn-operator-probe";
 /// The claim of a Kubernetes token that holds the UID of its service account.
 const ACCOUNT_UID_CLAIM: &str = "/kubernetes.io/serviceaccount/uid";
 
+/// The key policy that limits [`Access::Administer`] to objects and to Object Lock. It does not allow bypassing a retention.
+const LOCKING_POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Resource":"*","Action":[
+    "s3:Get*","s3:List*","s3:RestoreObject","s3:PutObject","s3:AbortMultipartUpload","s3:DeleteObject*",
+    "s3:PutObjectTagging","s3:PutObjectVersionTagging",
+    "s3:PutObjectRetention","s3:PutObjectLegalHold","s3:PutBucketObjectLockConfiguration"]}]}"#;
+
 /// A client of the gateways behind one address.
 pub struct Gateway {
     pub(crate) admin: Client,
@@ -70,7 +76,8 @@ fn prefixes_document(public: api::PublicPrefixes) -> Option<String> {
 
 /// Converts permissions to the admin API's form.
 pub(super) fn grant_and_scope(bucket: &str, permissions: &Permissions) -> (Grant, api::KeyScope) {
-    let scope = api::KeyScope { prefix: permissions.prefix.clone(), ..api::KeyScope::default() };
+    let policy = (permissions.access == Access::Administer).then(|| LOCKING_POLICY.to_owned());
+    let scope = api::KeyScope { prefix: permissions.prefix.clone(), policy, ..api::KeyScope::default() };
     (Grant { scope: Scope::Bucket, bucket: Some(bucket.to_owned()), access: permissions.access }, scope)
 }
 
@@ -82,13 +89,11 @@ impl From<&Credentials> for api::Credentials {
 }
 
 /// The inverse of [`grant_and_scope`]. Returns `None` for anything that it cannot produce.
-fn permissions(grants: &[Grant], mut scope: api::KeyScope) -> Option<(String, Permissions)> {
-    let &[Grant { scope: Scope::Bucket, bucket: Some(ref bucket), access: access @ (Access::Read | Access::Write) }] = grants
-    else {
-        return None;
-    };
-    let prefix = scope.prefix.take();
-    scope.is_empty().then(|| (bucket.clone(), Permissions { access, prefix }))
+fn permissions(grants: &[Grant], scope: &api::KeyScope) -> Option<(String, Permissions)> {
+    let &[Grant { scope: Scope::Bucket, bucket: Some(ref bucket), access }] = grants else { return None };
+    let permissions = Permissions { access, prefix: scope.prefix.clone() };
+    let (_, expected) = grant_and_scope(bucket, &permissions);
+    (*scope == expected).then(|| (bucket.clone(), permissions))
 }
 
 /// A gateway of the previous release sends only the description (U3).
@@ -98,7 +103,7 @@ fn issuer(managed_by: Option<api::ManagedBy>, description: &str, creator: Option
 
 fn role(mut found: api::Role) -> (Role, String) {
     let account_uid = found.claims.remove(ACCOUNT_UID_CLAIM);
-    let grant = permissions(&found.grants, found.scope);
+    let grant = permissions(&found.grants, &found.scope);
     let managed_by = issuer(found.managed_by, &found.description, None);
     let api::Role { name, issuer, subjects, arn, .. } = found;
     (Role { name, managed_by, issuer, subjects, account_uid, grant }, arn)
@@ -108,7 +113,7 @@ fn role(mut found: api::Role) -> (Role, String) {
 /// A disabled key keeps its grant, because a replacement would undo what the administrator has done.
 pub(super) fn key(found: api::Key, now: &str) -> Key {
     let has_expired = found.expires.as_deref().is_some_and(|ends| ends <= now);
-    let grant = permissions(&found.grants, found.scope);
+    let grant = permissions(&found.grants, &found.scope);
     Key {
         access_key_id: found.access_key_id,
         issuer: issuer(found.managed_by, &found.description, found.created_by.as_deref()),
@@ -148,7 +153,7 @@ impl Gateway {
     }
 
     /// Like [`Self::change`], for a mutation that depends on a read (R4). After a conflict, the next reconciliation reads again.
-    async fn change_if(&self, revision: api::Revision, request: impl api::Endpoint) -> GatewayResult<()> {
+    pub(super) async fn change_if(&self, revision: api::Revision, request: impl api::Endpoint) -> GatewayResult<()> {
         self.failpoint.before_write();
         Ok(self.admin.call_if(Some(&revision), request).await.map(drop)?)
     }
@@ -183,7 +188,7 @@ impl Gateway {
         let write = Request::object(Method::PUT, bucket, &format!("{}{PROBED_KEY}", prefix.unwrap_or_default()))
             .header("if-match", "\"00000000000000000000000000000000\"");
         let mut requests = vec![(list, false)];
-        if permissions.access == Access::Write {
+        if permissions.access >= Access::Write {
             requests.push((write, true));
         }
         for (request, is_write) in requests {

@@ -97,6 +97,34 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
 
 /// A3.
 #[tokio::test]
+async fn the_name_of_a_claims_bucket_leads_anonymous_clients_only_to_that_bucket() {
+    const NAME: &str = "bucket-9b1c8a2e-0000-4000-8000-000000000000";
+    let (service, owner) = start(&[]).await;
+    let photo = path(NAME, "photo");
+    for client in [&owner, &service.root] {
+        assert_eq!(status(client, &S3Request::new("PUT", path(NAME, ""))).await, 200);
+    }
+    assert_eq!(status(&owner, &S3Request::new("PUT", path(NAME, "photo"))).await, 200);
+    assert_eq!(status(&service.root, &S3Request::new("PUT", path(NAME, "other"))).await, 200);
+    service.assert_fails(&format!("domain create {NAME} --bucket assets --tenant acme"), 1, &["can name only"]);
+    service.assert_fails("domain create assets --bucket assets --tenant acme", 1, &["host name"]);
+    service.text(&format!("domain create {NAME} --bucket {NAME} --tenant acme"));
+    service.assert_fails(&format!("domain create {NAME} --bucket {NAME}"), 1, &["in use"]);
+    assert_eq!(anonymous(&service, "s3.test", &photo).await, 403);
+
+    service.text(&format!("bucket publish {NAME} --all --tenant acme"));
+    service.text(&format!("bucket publish {NAME} --all"));
+    assert_eq!(anonymous(&service, "s3.test", &photo).await, 200);
+    assert_eq!(anonymous(&service, "s3.test", &path(NAME, "")).await, 403);
+    assert_eq!(status(&service.root, &S3Request::new("GET", path(NAME, "other"))).await, 200, "a key stays in its tenant");
+    service.text(&format!("bucket delete {NAME} --tenant acme"));
+    for key in ["photo", "other"] {
+        assert_eq!(anonymous(&service, "s3.test", &path(NAME, key)).await, 403, "{key}");
+    }
+}
+
+/// A3.
+#[tokio::test]
 async fn make_private_overrides_policies_and_acls() {
     let (service, owner) = start(&[]).await;
     let target = path(&alias(&service, "assets"), "img/a");

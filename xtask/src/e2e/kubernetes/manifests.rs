@@ -128,7 +128,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("vault.address=http://vault.example,vault.tokenSecret=a", "vault.allowWithoutTLS"),
     ("s3.trustedProxies=null", "needs s3.trustedProxies"),
     ("cosi.enabled=true,operator.watchNamespaces={shop}", "Secrets of every namespace"),
-    ("cosi.pools={ssd-lock}", "name of another class"),
+    ("cosi.enabled=true,cosi.pools={ssd,ssd-lock}", "name of another class"),
     ("ingress.hosts=null", "ingress.hosts"),
     ("httpRoute.enabled=true,httpRoute.parentRefs[0].name=public", "httpRoute.hosts is empty"),
     ("httpRoute.enabled=true,httpRoute.hosts={s3.example}", "httpRoute.parentRefs is empty"),
