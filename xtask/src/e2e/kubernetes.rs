@@ -80,6 +80,7 @@ pub fn access(context: &mut Context<'_>) -> anyhow::Result<()> {
         suite.check("the COSI driver deletes the Secrets of deleted accesses only", |suite| {
             sweeps.context("an earlier COSI scenario has failed")?.check(fixture, suite)
         })?;
+        cosi::cozystack::scenarios(fixture, suite)?;
         faults::access(fixture, suite)?;
         chart::access(fixture, suite)
     })

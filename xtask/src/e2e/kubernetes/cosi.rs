@@ -1,6 +1,8 @@
 //! The COSI driver with the chart's arguments, permissions and classes. The test writes the resources that COSI's controller
 //! would, and makes the sidecar's calls with grpcurl and COSI's own `cosi.proto`.
 
+pub mod cozystack;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
@@ -34,6 +36,8 @@ const REVOKE: &str = "Provisioner/DriverRevokeBucketAccess";
 /// The driver and its cluster.
 struct Cosi<'a> {
     fixture: &'a Fixture,
+    /// The driver's name.
+    name: &'static str,
     socket: PathBuf,
     metrics_port: u16,
     driver: Option<Running>,
@@ -84,8 +88,7 @@ impl Bucket {
 
 /// Runs every scenario. The caller checks the sweeps later.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<Option<Sweeps>> {
-    let socket = suite.temporary.path().join("cosi.sock");
-    let mut cosi = Cosi { fixture, socket, metrics_port: ports::port(), driver: None, started: clock::now() };
+    let mut cosi = Cosi::new(fixture, suite, DRIVER_NAME);
     let mut provisioned = None;
     suite.check("a COSI claim and an access give a working key, and the same one again", |suite| {
         cosi.install(suite)?;
@@ -103,14 +106,9 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         cosi.other_namespace(suite, bucket, key)
     })?;
     suite.check("a deleted COSI bucket goes to the trash, and a locked one stays", |suite| cosi.deletion(suite, &first()?.0))?;
-    suite.check("the COSI guide's values give the classes that Cozystack's bucket chart names", |suite| {
+    suite.check("the API server accepts the values for Cozystack, and the gateways admit the driver", |suite| {
         let values = "--values chart/ci/directories-values.yaml --values cozystack-values.yaml";
         let manifests = Manifests::render(fixture, suite, values)?;
-        for (kind, suffix) in [("BucketClass", "-lock"), ("BucketAccessClass", "-readonly")] {
-            let names: BTreeSet<_> = manifests.of_kind(kind).filter_map(|class| class["metadata"]["name"].as_str()).collect();
-            let expected = ["", suffix, "-ssd", &format!("-ssd{suffix}")].map(|rest| format!("tenant-root{rest}"));
-            ensure!(names.iter().eq(&expected), "{kind}: {names:?}");
-        }
         let admitted = "/spec/ingress/1/from/1/podSelector/matchLabels/app.kubernetes.io~1component";
         expect(manifests.get("NetworkPolicy", "")?, admitted, "cosi")
     })?;
@@ -130,7 +128,12 @@ pub fn install_crds(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Res
     fixture.shell(suite, &script).map(drop)
 }
 
-impl Cosi<'_> {
+impl<'a> Cosi<'a> {
+    fn new(fixture: &'a Fixture, suite: &Suite<'_, '_>, name: &'static str) -> Self {
+        let socket = suite.temporary.path().join("cosi.sock");
+        Self { fixture, name, socket, metrics_port: ports::port(), driver: None, started: clock::now() }
+    }
+
     /// Applies the chart's COSI resources and the guide's claim, and starts the driver.
     fn install(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         for block in fixture::page(suite, "how-to/cosi.md")? {
@@ -157,9 +160,7 @@ impl Cosi<'_> {
         let launch = Launch { namespace: NAMESPACE, deployment: "cairn-cosi", overrides: &overrides, ..AS_INSTALLED };
         self.driver = Some(self.fixture.launch(suite, &launch)?);
         self.started = clock::now();
-        Fixture::until("the driver responds", || {
-            Ok(self.call(suite, "Identity/DriverGetInfo", &json!({}))?["name"] == DRIVER_NAME)
-        })
+        Fixture::until("the driver responds", || Ok(self.call(suite, "Identity/DriverGetInfo", &json!({}))?["name"] == self.name))
     }
 
     fn command(&self, suite: &Suite<'_, '_>, method: &str, request: &Value) -> Command {
@@ -202,6 +203,7 @@ impl Cosi<'_> {
             "driverName": class["driverName"],
             "bucketClassName": class_name,
             "deletionPolicy": class["deletionPolicy"],
+            "parameters": class["parameters"].as_object().cloned().unwrap_or_default(),
             "protocols": claim["spec"]["protocols"],
             "bucketClaim": reference(claim),
         });

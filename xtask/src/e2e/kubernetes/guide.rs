@@ -1,6 +1,6 @@
 //! The commands of the pages about Kubernetes.
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use super::super::Suite;
 use super::fixture::{self, Fixture};
@@ -38,19 +38,7 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     for page in PAGES {
         blocks.extend(fixture::page(suite, page)?);
     }
-    let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.to_path_buf();
-    let key = fixture.default_key(suite, "my-data")?;
-    let old = fixture.default_key(suite, "old-data")?;
-    old.put(suite, "old-data/of/old")?.ok()?;
-    for (remote, key) in [("OLD", &old), ("NEW", &key)] {
-        let values = [
-            ("ENDPOINT", suite.service.endpoint()),
-            ("ACCESS_KEY_ID", key.id.as_str()),
-            ("SECRET_ACCESS_KEY", key.secret.as_str()),
-        ];
-        let lines: String = values.map(|(name, value)| format!("RCLONE_CONFIG_{remote}_{name}='{value}'\n")).concat();
-        std::fs::write(suite.scratch.join(format!("{}.env", remote.to_lowercase())), lines)?;
-    }
+    fixture.default_key(suite, "my-data")?;
     // A reader types later blocks into the same shell, so they inherit the settings.
     let mut settings = String::new();
     let mut ran = 0;
@@ -59,14 +47,12 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
             Kind::Run(name) if name != status::HEALTH && !NEED_PODS.contains(&name.as_str()) => {
                 suite.context.say(&format!("running the block {name:?}"))?;
-                let mut command = fixture.command(suite, &format!("{settings}{}", block.text));
-                suite.output(command.env("RCLONE_CA_CERT", &authority))?;
+                fixture.shell(suite, &format!("{settings}{}", block.text))?;
                 ran += 1;
             }
             _ => {}
         }
     }
-    ensure!(ran == 2 && !settings.is_empty(), "{ran} blocks were run");
-    key.reads(suite, "my-data/of/old")?;
+    ensure!(ran == 1 && !settings.is_empty(), "{ran} blocks were run");
     configuration::documented_prefix(fixture, suite)
 }
