@@ -98,6 +98,15 @@ impl Shared {
         })
     }
 
+    /// Like [`Self::resolve_bucket`], for an anonymous client. The name of a COSI claim's bucket can lead to any tenant (ADR 129).
+    pub(crate) async fn resolve_public_bucket(&self, name: &str) -> S3Result<Option<Arc<Bucket>>> {
+        // Such a name ends with a UID. One with a dot could be a custom domain.
+        const UID_LENGTH: usize = 36;
+        let may_be_stored = name.len() >= UID_LENGTH && !name.contains('.') && alias_bucket_id(name).is_none();
+        let stored = if may_be_stored { Box::pin(self.store.setting::<DomainRecord>(name)).await? } else { None };
+        self.resolve_bucket(self.default_tenant, stored.as_ref().map_or(name, |record| record.alias.as_str())).await
+    }
+
     /// Returns the bucket that has this alias, whatever its tenant, or else the bucket of this name in `tenant`.
     pub(crate) async fn resolve_bucket(&self, tenant: TenantId, name: &str) -> S3Result<Option<Arc<Bucket>>> {
         Ok(match alias_bucket_id(name) {

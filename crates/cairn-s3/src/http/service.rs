@@ -426,8 +426,11 @@ impl Shared {
             let query = Query::parse(parts.uri.query().unwrap_or_default()).ok()?;
             auth::claimed_key(&*self.store, &parts.headers, &query, self.clock.wall().as_secs()).await.ok()?
         };
-        let tenant = key.map_or(self.default_tenant, |key| key.tenant);
-        self.resolve_bucket(tenant, &name).await.ok()?
+        match key {
+            Some(key) => self.resolve_bucket(key.tenant, &name).await.ok()?,
+            None if endpoint.is_website() => self.resolve_bucket(self.default_tenant, &name).await.ok()?,
+            None => self.resolve_public_bucket(&name).await.ok()?,
+        }
     }
 
     /// Drains the unread request body, so that the connection can be reused, or closed after the client has seen the response.

@@ -188,7 +188,12 @@ impl S3Call<'_> {
         }
         let trace = self.authorization.trace.as_deref();
         let tenant = trace.map_or_else(|| self.tenant(), |trace| trace.tenant);
-        let Some(bucket) = self.shared.resolve_bucket(tenant, name).await? else { return Ok(None) };
+        let found = if trace.is_none() && self.access_key().is_none() {
+            self.shared.resolve_public_bucket(name).await?
+        } else {
+            self.shared.resolve_bucket(tenant, name).await?
+        };
+        let Some(bucket) = found else { return Ok(None) };
         if trace.is_some_and(|trace| !trace.may_reveal(&bucket)) {
             return Ok(None);
         }
