@@ -351,6 +351,8 @@ pub struct ServeOptions {
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub lifecycle_day: Duration,
     /// How long deleted or overwritten data stays on disk for reads that are in progress; 10s to 7d
+    ///
+    /// A zone that is short of space waits only for a period that is longer than the default.
     #[arg(
         id = "garbage.grace_period",
         long = "garbage-grace-period",

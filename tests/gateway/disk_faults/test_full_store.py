@@ -34,6 +34,10 @@ def accepts_writes(s3: Any) -> bool:
     return status_of(s3.put_object, Bucket=BUCKET, Key="again", Body=content("again", 4 * MIB)) == 200
 
 
+def deleted_early(gateway: Gateway) -> int:
+    return sum(job["counts"].get("blobs_deleted_early", 0) for job in gateway.admin("job list")["items"])
+
+
 class FullStore(Faults):
     def test_embedded(self) -> None:
         store = Store(self, mebibytes=480).start()
@@ -55,7 +59,7 @@ class FullStore(Faults):
         eventually("writes succeed", lambda: accepts_writes(s3), 60)
 
         # The download fails, and has received no wrong byte. Nothing counts as lost.
-        eventually("every zone has deleted it", lambda: store.job("deletion")["counts"].get("blobs_deleted_early", 0) >= 3)
+        eventually("every zone has deleted it", lambda: deleted_early(store.gateway) >= len(ZONES))
         pieces = []
         with pytest.raises(BotoCoreError):
             pieces.extend(download.iter_chunks(MIB))
@@ -63,6 +67,13 @@ class FullStore(Faults):
         assert store.unreadable() == []
         assert store.gateway.admin("data-audit start --settle 1s")["whole"]
         assert store.gateway.admin("loss list")["items"] == []
+
+    def test_a_raised_grace_period_is_kept(self) -> None:
+        store = Store(self, mebibytes=300).start(grace="2h")
+        store.s3.create_bucket(Bucket=BUCKET)
+        delete(store.s3, fill(store.s3, 4 * MIB))
+        time.sleep(2.5 * WATCH_SECONDS)
+        assert deleted_early(store.gateway) == 0 and not accepts_writes(store.s3)
 
     def test_clustered(self) -> None:
         clusters = [Cluster(self, zone, "-volume.max=2", "-master.volumeSizeLimitMB=16") for zone in ZONES]
@@ -73,4 +84,5 @@ class FullStore(Faults):
         delete(gateway.s3, fill(gateway.s3, 2 * MIB, pause=0.5))
         eventually("writes succeed", lambda: accepts_writes(gateway.s3), 300)
         gateway.assert_intact("kept")
-        assert gateway.admin("data-audit start --settle 1s")["whole"]
+        # The write may have found room in two zones only.
+        eventually("every zone has a copy", lambda: gateway.admin("data-audit start --settle 1s")["whole"])

@@ -141,7 +141,7 @@ fn step_for_online(zone: &Zone, status: &StoreStatus) -> Option<String> {
         )
     } else if zone.is_full && !zone.takes_writes {
         "is full. Add space or delete objects, and Cairn copies the writes it missed.\n\
-         The space of deleted objects returns within minutes, except during a backup or a review of the catalog."
+         The space of deleted objects returns within minutes, unless a backup, a review or a raised grace period holds it."
             .to_owned()
     } else if zone.chunks.is_none() {
         format!("has an unavailable chunk store. Cairn keeps retrying. If this persists, check its {hardware}.")

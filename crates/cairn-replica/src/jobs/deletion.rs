@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::Limits;
 use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, RisingRateLimiter, Round};
 use cairn_mutation::{Rule, holds};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
@@ -99,9 +100,14 @@ struct Deletion {
 impl Replicator {
     /// How long before the end of its grace period deleted data may go: zero, unless one of these zones is short of space (S12).
     pub async fn deletion_lead(&self, zones: &[ZoneIndex]) -> Duration {
+        let grace = self.catalog.catalog.limits().garbage_grace;
+        // An administrator raises the period so that the catalog's archive can undo deletions.
+        if grace > Limits::default().garbage_grace {
+            return Duration::ZERO;
+        }
         for zone in zones {
             if self.zones.incarnation(*zone).is_some() && self.zones.is_short_of_space(*zone).await {
-                return self.catalog.catalog.limits().garbage_grace.saturating_sub(SHORT_GRACE);
+                return grace.saturating_sub(SHORT_GRACE);
             }
         }
         Duration::ZERO

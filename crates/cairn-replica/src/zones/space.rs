@@ -33,7 +33,12 @@ impl Zones {
 
     /// Whether the zone has refused a write for lack of space, or will soon (S12).
     pub async fn is_short_of_space(&self, zone: ZoneIndex) -> bool {
-        self.health(zone).is_full || self.space(zone, SPARE_KNOWN_FOR).await == Space::Short
+        // A zone counts as full until it accepts a write as large as the refused one, which may be long after it was enlarged.
+        if self.health(zone).is_full {
+            self.space(zone, KNOWN_FOR).await != Space::Spare
+        } else {
+            self.space(zone, SPARE_KNOWN_FOR).await == Space::Short
+        }
     }
 
     /// See [`cairn_zone::Zone::reclaim`].
