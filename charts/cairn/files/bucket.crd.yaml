@@ -619,17 +619,17 @@ spec:
               rule: "!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)"
             - message: >-
                 defaultUser or deletionPolicy or encryption or locking or
-                lockingDefaultRetention or logging or
-                objectOwnership or replication or retention or versioning has no value, and its absence
-                would widen access or drop a protection. Give it one, or remove the field
+                lockingDefaultRetention or logging or objectOwnership or replication or retention or versioning has no
+                value, and its absence would widen access or drop a protection. Give it one, or
+                remove the field
               rule: >-
                 size(dyn(self)) == size([has(self.cors), has(self.defaultUser),
                 has(self.deletionPolicy), has(self.encryption), has(self.lifecycle), has(self.locking),
                 has(self.lockingDefaultRetention), has(self.logging), has(self.notifications),
                 has(self.objectOwnership), has(self.public), has(self.publicRead), has(self.quota),
                 has(self.replication), has(self.retention), has(self.schedulingClass),
-                has(self.serviceAccounts), has(self.storagePool), has(self.ui), has(self.users), has(self.versioning),
-                has(self.website)].filter(found, found))
+                has(self.serviceAccounts), has(self.storagePool), has(self.ui), has(self.users),
+                has(self.versioning), has(self.website)].filter(found, found))
           status:
             description: The observed state of the bucket.
             nullable: true

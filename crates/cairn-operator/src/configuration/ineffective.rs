@@ -25,6 +25,10 @@ impl Target<'_> {
                 warnings.push(text.to_owned());
             }
         }
+        if spec.locking_default_retention == Some(false) && spec.retention.is_none() && found.default_retention().is_some() {
+            let text = "spec.lockingDefaultRetention: the bucket already has a default retention, which locks every new version";
+            warnings.push(text.to_owned());
+        }
         let needs_versions = |rule: &LifecycleRule| rule.noncurrent_expire_days.is_some() || rule.noncurrent_transition.is_some();
         if found.versioning.is_none()
             && spec.wanted_versioning() != Some(true)

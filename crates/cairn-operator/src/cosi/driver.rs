@@ -202,7 +202,7 @@ impl Driver {
         let tenant = self.tenant(&id).await?;
         // Check that a Bucket resource has the bucket's name, because the sidecar gives clients the resource's name as the name
         // of the bucket.
-        let permissions = policy.permissions(&self.bucket_resource(&id.name).await?.parameters);
+        let permissions = policy.permissions(&self.bucket_resource(&id.name).await?.parameters, &self.settings.name);
         if self.gateway.bucket(&tenant, &id.name).await?.is_none() {
             return Err(Code::NotFound.because(format!("the tenant {tenant} has no bucket {}", id.name)));
         }

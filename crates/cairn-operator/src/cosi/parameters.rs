@@ -14,6 +14,9 @@ const MODE: &str = "objectLockRetentionMode";
 const DAYS: &str = "objectLockRetentionDays";
 const YEARS: &str = "objectLockRetentionYears";
 
+/// The end of every driver name that Cozystack demands.
+const COZYSTACK_SUFFIX: &str = ".seaweedfs.objectstorage.k8s.io";
+
 const DAYS_PER_YEAR: u32 = 365;
 
 /// What a BucketAccess asks for.
@@ -27,10 +30,11 @@ pub enum AccessPolicy {
 
 impl AccessPolicy {
     /// The permissions of its key, if it has one, in a bucket that was created with these parameters.
-    pub fn permissions(self, bucket: &Parameters) -> Option<Permissions> {
-        // Such a class leaves the default retention to the application.
-        let has_open_lock =
-            value(bucket, LOCK).is_some_and(|text| text.eq_ignore_ascii_case("true")) && value(bucket, MODE).is_none();
+    pub fn permissions(self, bucket: &Parameters, driver_name: &str) -> Option<Permissions> {
+        // In Cozystack, such a class leaves the default retention to the application. Elsewhere, it is for legal holds.
+        let has_open_lock = driver_name.ends_with(COZYSTACK_SUFFIX)
+            && value(bucket, LOCK).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+            && value(bucket, MODE).is_none();
         let access = match self {
             Self::ReadWrite if has_open_lock => Access::Administer,
             Self::ReadWrite => Access::Write,
@@ -92,13 +96,11 @@ fn value<'a>(parameters: &'a Parameters, name: &str) -> Option<&'a str> {
 
 fn choice<T: Copy>(parameters: &Parameters, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, Status> {
     let Some(given) = value(parameters, name) else { return Ok(None) };
-    match choices.iter().find(|(text, _)| text.eq_ignore_ascii_case(given)) {
-        Some((_, chosen)) => Ok(Some(*chosen)),
-        None => {
-            let expected: Vec<_> = choices.iter().map(|(text, _)| *text).collect();
-            Err(invalid(format!("{name} is {given:?}; expected {}", expected.join(" or "))))
-        }
-    }
+    let Some((_, chosen)) = choices.iter().find(|(text, _)| text.eq_ignore_ascii_case(given)) else {
+        let expected: Vec<_> = choices.iter().map(|(text, _)| *text).collect();
+        return Err(invalid(format!("{name} is {given:?}; expected {}", expected.join(" or "))));
+    };
+    Ok(Some(*chosen))
 }
 
 /// Reads a number of units, and returns it in days.
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_writer_without_a_default_retention_may_set_one() {
+    fn only_a_writer_in_cozystack_without_a_default_retention_may_set_one() {
         let open = [(LOCK, "true")];
         let fixed = [(LOCK, "true"), (MODE, "COMPLIANCE"), (DAYS, "365")];
         for (policy, bucket, expected) in [
@@ -176,8 +178,9 @@ mod tests {
             (AccessPolicy::ReadOnly, &open[..], Some(Access::Read)),
             (AccessPolicy::PublicRead, &open[..], None),
         ] {
-            let level = policy.permissions(&parameters(bucket)).map(|permissions| permissions.access);
-            assert_eq!(level, expected, "{policy:?} in {bucket:?}");
+            let level = |driver| policy.permissions(&parameters(bucket), driver).map(|permissions| permissions.access);
+            assert_eq!(level("tenant-root.seaweedfs.objectstorage.k8s.io"), expected, "{policy:?} in {bucket:?}");
+            assert_ne!(level("cairn.objectstorage.k8s.io"), Some(Access::Administer), "{policy:?} in {bucket:?}");
         }
     }
 }

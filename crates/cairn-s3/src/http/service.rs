@@ -428,7 +428,6 @@ impl Shared {
         };
         match key {
             Some(key) => self.resolve_bucket(key.tenant, &name).await.ok()?,
-            None if endpoint.is_website() => self.resolve_bucket(self.default_tenant, &name).await.ok()?,
             None => self.resolve_public_bucket(&name).await.ok()?,
         }
     }

@@ -249,7 +249,11 @@ impl Shared {
         if let Some(name) = info.endpoint.target(parts)?.bucket
             && (tenant.is_some() || alias_bucket_id(&name).is_some())
         {
-            info.addressed = self.resolve_bucket(tenant.unwrap_or(self.default_tenant), &name).await?;
+            info.addressed = if is_anonymous && info.key.is_none() {
+                self.resolve_public_bucket(&name).await?
+            } else {
+                self.resolve_bucket(tenant.unwrap_or(self.default_tenant), &name).await?
+            };
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ impl Visit<'_> {
         let target = self.info.endpoint.target(self.parts)?;
         let key = target.key.as_ref().map_or("", ObjectKey::as_str);
         let name = target.bucket.as_deref().unwrap_or_default();
-        let bucket = self.shared.resolve_bucket(self.shared.default_tenant, name).await?;
+        let bucket = self.shared.resolve_public_bucket(name).await?;
         self.info.resolved(bucket.as_ref());
         let Some(bucket) = bucket else { return Err(denied("the bucket does not exist")) };
         let configuration = bucket_website::configuration(&bucket)?;
