@@ -244,6 +244,8 @@ pub struct RestoredBucket {
     pub public: bool,
     /// Whether the existing bucket has lifecycle rules, which apply to the restored versions by their original dates.
     pub has_lifecycle_rules: bool,
+    /// Whether the existing bucket lacks the Object Lock that the versions had.
+    pub drops_locks: bool,
     /// Those that the restore adds.
     pub restored: u64,
     /// Their size in bytes.

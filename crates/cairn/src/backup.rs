@@ -96,16 +96,19 @@ enum BackupCommand {
     ///
     /// A new store's zones and catalog must be empty. A part overwrites nothing, and is only previewed until you add --apply.
     /// Without a destination, it comes from the scheduled backup. Exits with 3 if some objects cannot be restored.
-    #[command(mut_arg("address", |arg| arg.required_unless_present(PART)))]
+    #[command(mut_arg("address", |arg| arg.required_unless_present_any(PART_OPTIONS)))]
     Restore(RestoreOptions),
 }
+
+/// With any of these, a usage error must not ask for the arguments of a whole restore.
+const PART_OPTIONS: [&str; 6] = [PART, "prefix", "to_tenant", "to_bucket", "apply", "dry_run"];
 
 #[derive(Debug, Clone, Args)]
 struct RestoreOptions {
     #[command(flatten)]
     selection: Selection,
     /// The file that `cairn admin master-key export` wrote, or a clustered store's master key file
-    #[arg(long, value_name = "FILE", required_unless_present = PART, conflicts_with = PART)]
+    #[arg(long, value_name = "FILE", required_unless_present_any = PART_OPTIONS, conflicts_with = PART)]
     master_key_file: Option<PathBuf>,
     /// A zone's directory, as given to `cairn serve`; set all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, conflicts_with = PART)]

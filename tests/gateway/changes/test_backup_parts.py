@@ -114,12 +114,12 @@ class Parts(GatewayTest):
         expected = snapshot(s3, "plain") | {
             name: seen for name, seen in original["plain"].items() if name[0] in ["a/1", "a/\u00e9 +%"]
         }
-        text = self.backup("restore backup --tenant acme --bucket plain --prefix a/")
+        text = self.backup("restore backup --tenant acme --bucket plain --prefix a/", 3)
         assert all(words in text for words in ["public access", "lifecycle rules", "--to-bucket", "--apply"]), text
-        counts = self.restore("--tenant acme --bucket plain --prefix a/")["plain"]
+        counts = self.restore("--tenant acme --bucket plain --prefix a/", 3)["plain"]
         assert [counts[name] for name in ["restored", "present", "skipped"]] == [2, 0, 1]
         assert snapshot(s3, "plain") == expected
-        assert self.restore("--tenant acme --bucket plain --prefix a/")["plain"]["restored"] == 0
+        assert self.restore("--tenant acme --bucket plain --prefix a/", 3)["plain"]["restored"] == 0
         self.restore("--tenant acme --bucket plain --prefix a/2 --to-bucket earlier")
         assert snapshot(s3, "earlier") == {("a/2", "null"): original["plain"]["a/2", "null"]}
 
@@ -161,7 +161,11 @@ class Parts(GatewayTest):
 
         assert 'no tenant "acne"' in self.backup("restore backup --tenant acne", 1)
         assert 'no bucket "plain" in the tenant default' in self.backup("restore backup --bucket plain", 1)
-        assert "no key in the backup" in self.backup("restore backup --tenant acme --bucket locked --prefix /kept", 1)
+        assert "has no key that starts" in self.backup("restore backup --tenant acme --bucket locked --prefix /kept", 1)
+        self.backup("restore backup --tenant acme --bucket locked --prefix /kept --to-bucket mistyped --apply", 1)
+        assert "the restore creates it" in self.backup("restore backup --tenant acme --bucket locked --to-bucket mistyped")
+        assert "it has no Object Lock" in self.backup("restore backup --tenant acme --bucket locked --to-bucket earlier", 3)
+        assert "<DESTINATION>" not in self.backup("restore --prefix a/", 2).partition("Usage")[0]
         assert "no backup is scheduled" in self.backup("restore --tenant acme", 1)
 
     def damage(self) -> None:

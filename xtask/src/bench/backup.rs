@@ -363,8 +363,8 @@ impl<'run, 'context> Bench<'run, 'context> {
     /// Runs a command once both services are idle. It reads from the disk, or the second reader would profit from the first.
     fn timed(&mut self, what: &str, command: Command) -> anyhow::Result<Timed> {
         self.settle()?;
-        page_cache::evict_all(self.cairn.directory())?;
-        page_cache::evict_all(self.minio.directory())?;
+        page_cache::evict_all(&self.cairn.directory())?;
+        page_cache::evict_all(&self.minio.directory())?;
         let before = self.cairn.resident_bytes()?;
         let mut peak_bytes = before.current;
         let began = clock::now();

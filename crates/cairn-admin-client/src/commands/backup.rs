@@ -65,6 +65,7 @@ impl Destination {
         let (bucket, url) = match (bucket_url(&address), &self.s3) {
             (Some(bucket), Some(url)) => (bucket, url.trim().to_owned()),
             (None, None) if !is_url => return Ok((text(&std::path::absolute(path).map_err(Failure::invalid)?)?, None)),
+            (Some(_), None) => return Err(Failure::invalid("A bucket needs the service's URL. Add --s3 URL.")),
             _ => {
                 return Err(Failure::invalid(
                     "Name a directory, or write s3://BUCKET/PREFIX and give the service's URL with --s3.",

@@ -61,11 +61,10 @@ pub async fn run(
     let Part { tenant, bucket, prefix, to_tenant, to_bucket, confirmation: Confirmation { apply, .. } } = part;
     let (directory, service) = destination.resolve()?;
     let prefix = prefix.unwrap_or_default();
-    let request =
-        NewRestore { directory, service, generation, tenant, bucket, prefix: prefix.clone(), to_tenant, to_bucket, apply };
+    let request = NewRestore { directory, service, generation, tenant, bucket, prefix, to_tenant, to_bucket, apply };
     let restore = follow(client, output, client.call(endpoints::StartRestore(request)).await?).await?;
     let total = |count: fn(&RestoredBucket) -> u64| restore.buckets.iter().map(count).sum::<u64>();
-    let has_problems = restore.buckets.iter().any(|bucket| !bucket.problems.is_empty());
+    let is_partial = restore.buckets.iter().any(|bucket| bucket.skipped > 0 || !bucket.problems.is_empty());
     if let Some(problem) = &restore.problem {
         let mut message = format!("The restore failed: {}.", problem.trim_end_matches('.'));
         if apply && !restore.buckets.is_empty() {
@@ -74,20 +73,17 @@ pub async fn run(
         }
         return Err(Failure::new(FailureCode::Other, message));
     }
-    if total(examined) == 0 && !prefix.is_empty() && !has_problems {
-        let advice = "A prefix is the literal start of a key. Check it, or select an earlier --generation";
-        return Err(Failure::invalid(format!("no key in the backup starts with {prefix:?}. {advice}")));
-    }
     output.result(&restore, || {
         let mut text = describe(&restore, apply);
-        if total(|bucket| bucket.restored + u64::from(bucket.created)) == 0 {
-            text += "There is nothing to restore. For objects that were deleted earlier, select an earlier --generation.\n";
-        } else if !apply {
+        let changes = total(|bucket| bucket.restored + u64::from(bucket.created));
+        if changes == 0 && !is_partial && total(|bucket| bucket.hidden) == 0 {
+            text += "The store has all of them. For objects that were deleted earlier, select an earlier --generation.\n";
+        } else if changes > 0 && !apply {
             text += NOT_APPLIED;
         }
         text
     })?;
-    Ok(exit_status(has_problems))
+    Ok(exit_status(is_partial))
 }
 
 fn examined(bucket: &RestoredBucket) -> u64 {
@@ -128,17 +124,19 @@ fn describe(restore: &Restore, apply: bool) -> String {
     let source =
         restore.contents.as_ref().map_or_default(|from| format!("generation {}, taken at {}", from.generation, from.taken));
     let mut text = format!("The versions in {source}:\n\n{table}\n");
+    let taken = restore.contents.as_ref().map_or_default(|from| from.taken.to_string());
     for bucket in &restore.buckets {
-        for note in notes(bucket).into_iter().chain(bucket.problems.iter().map(|problem| printable(problem))) {
+        for note in notes(bucket, &taken).into_iter().chain(bucket.problems.iter().map(|problem| printable(problem))) {
             let _ = writeln!(text, "{}: {note}.", bucket.name);
         }
     }
     text
 }
 
-fn notes(bucket: &RestoredBucket) -> Vec<String> {
+fn notes(bucket: &RestoredBucket, taken: &str) -> Vec<String> {
     let omitted = bucket.omitted_settings.join(", ");
     let without = if omitted.is_empty() { omitted } else { format!(", and without these settings: {omitted}") };
+    let hidden = count(bucket.hidden, "object", "objects");
     let adds = bucket.restored > 0;
     [
         (bucket.created, format!("the restore creates it, without access keys{without}")),
@@ -149,9 +147,14 @@ fn notes(bucket: &RestoredBucket) -> Vec<String> {
         ),
         (
             bucket.skipped > 0,
-            "the skipped versions would replace others, or need versioning. To get them, add --to-bucket".to_owned(),
+            "the skipped versions would replace others, or need versioning. To get them, name a new bucket with --to-bucket"
+                .to_owned(),
         ),
-        (bucket.hidden > 0, format!("delete markers hide {}, until you rewind it", count(bucket.hidden, "object", "objects"))),
+        (bucket.drops_locks && adds, "it has no Object Lock, so the versions lose their retention and legal holds".to_owned()),
+        (
+            bucket.hidden > 0,
+            format!("delete markers hide {hidden}. See `cairn admin bucket rewind {} --to {taken}`", bucket.name),
+        ),
     ]
     .into_iter()
     .filter_map(|(applies, note)| applies.then_some(note))

@@ -118,16 +118,23 @@ impl Restore {
         let saved = SavedStore::open(&backup).await.map_err(failed)?;
         let missing = |what: String| {
             let number = backup.manifest.generation;
-            ApiError::not_found(format!("generation {number} has no {what}. Check the name, or select an earlier --generation"))
+            ApiError::not_found(format!("generation {number} has no {what}, or select an earlier --generation"))
         };
         let from = match &request.tenant {
-            Some(name) => saved.tenant(name).await.map_err(failed)?.ok_or_else(|| missing(format!("tenant {name:?}")))?,
+            Some(name) => {
+                saved.tenant(name).await.map_err(failed)?.ok_or_else(|| missing(format!("tenant {name:?}. Check the name")))?
+            }
             None => TenantId::DEFAULT,
         };
         let buckets = saved.buckets(from, request.bucket.as_deref()).await.map_err(failed)?;
         if buckets.is_empty() {
             let name = request.bucket.as_ref().map_or_default(|name| format!(" {name:?}"));
-            return Err(missing(format!("bucket{name} in the tenant {}", request.tenant.as_deref().unwrap_or("default"))));
+            let tenant = request.tenant.as_deref().unwrap_or("default");
+            return Err(missing(format!("bucket{name} in the tenant {tenant}. Check the name, --tenant and the trash")));
+        }
+        // Before a bucket is created for it.
+        if !request.prefix.is_empty() && !saved.has_prefix(&buckets[0], &request.prefix).await.map_err(failed)? {
+            return Err(missing(format!("key that starts with {:?}. Check the prefix", request.prefix)));
         }
         let is_own_backup = backup.manifest.store == services.first.backend.store();
         let tenant = target_tenant(services, request, from, is_own_backup).await?;
@@ -213,6 +220,7 @@ async fn target_bucket(
         report.problems.extend(problem.filter(|_| !is_named).map(str::to_owned));
         let inherited = services.directory.inherited_blocks(&[tenant.id]).await?[&tenant.id];
         report.public = authorizer::bucket_facts(&bucket, inherited).is_public() == Ok(true);
+        report.drops_locks = saved.record.lock.is_some() && bucket.lock.is_none();
         report.has_lifecycle_rules = has::<LifecycleRecord>(&bucket.config).is_some();
         return Ok((Some(bucket), report));
     }

@@ -48,6 +48,8 @@ struct Schedule {
 /// The first time of a cron expression in UTC after `after_ms`.
 pub(super) fn next_after(cron: &str, after_ms: u64) -> ApiResult<u64> {
     let invalid = |cause: &dyn std::fmt::Display| {
+        let cause = cause.to_string();
+        let cause = cause.trim_end_matches('.');
         ApiError::invalid(format!("invalid schedule {cron:?}: {cause}. Write five fields, such as \"0 2 * * *\" for 02:00 UTC"))
     };
     // With a sixth field, the first one would be the second.

@@ -60,7 +60,7 @@ impl Claim {
             let owner = destination.owner().await?;
             last_run = owner.run;
             if owner.store != run.store_id {
-                return Err(plain.refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
+                return Err(plain.refused(&format!("holds a backup of another store, {}. Name a new destination", owner.store)));
             }
             for Source { store, .. } in sources.iter().take(owner.additional_databases + 1) {
                 check_history(&plain, store, owner.run, run.options.start).await?;

@@ -125,6 +125,19 @@ impl SavedStore {
         Ok(buckets)
     }
 
+    /// Whether the bucket has a key with this prefix.
+    pub async fn has_prefix(&self, saved: &SavedBucket, prefix: &str) -> BackupResult<bool> {
+        for (table, start) in row_prefixes(saved.id, prefix) {
+            let mut scan = self.databases[saved.id.database()].0.scan(table, start).await?;
+            while let Some(rows) = scan.next().await? {
+                if !rows.is_empty() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Restores the keys with this prefix. It can be repeated, and then adds only what is still missing.
     pub async fn restore(&self, saved: &SavedBucket, prefix: &str, target: RestoreTarget<'_>) -> BackupResult<()> {
         let (rows, sequence) = &self.databases[saved.id.database()];
@@ -137,10 +150,20 @@ impl SavedStore {
         }
         let restorer =
             Restorer { rows, original: saved.id, memory: CopyMemory::of(target.store), target, failure: Mutex::default() };
-        // A key's newest row comes first, so that clients never see an older version as current.
-        restorer.restore_table(tables::CURRENT, tables::current_key(saved.id, prefix.as_bytes())).await?;
-        restorer.restore_table(tables::NONCURRENT, tables::rows_from_key(saved.id, prefix.as_bytes())).await
+        for (table, start) in row_prefixes(saved.id, prefix) {
+            restorer.restore_table(table, start).await?;
+        }
+        Ok(())
     }
+}
+
+/// Where the rows of the keys with a prefix are. A key's newest row comes first, so that clients never see an older version as
+/// current.
+fn row_prefixes(bucket: BucketId, prefix: &str) -> [(Table, Bytes); 2] {
+    [
+        (tables::CURRENT, tables::current_key(bucket, prefix.as_bytes())),
+        (tables::NONCURRENT, tables::rows_from_key(bucket, prefix.as_bytes())),
+    ]
 }
 
 struct Restorer<'a> {
