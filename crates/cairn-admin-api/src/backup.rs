@@ -233,6 +233,7 @@ pub struct Restore {
 /// What a restore does with one bucket. The counts are those of versions and delete markers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct RestoredBucket {
     /// Its name in the running store.
     pub name: String,

@@ -124,7 +124,7 @@ fn describe(restore: &Restore, apply: bool) -> String {
     let source =
         restore.contents.as_ref().map_or_default(|from| format!("generation {}, taken at {}", from.generation, from.taken));
     let mut text = format!("The versions in {source}:\n\n{table}\n");
-    let taken = restore.contents.as_ref().map_or_default(|from| from.taken.to_string());
+    let taken = restore.contents.as_ref().map_or_default(|from| from.taken.clone());
     for bucket in &restore.buckets {
         for note in notes(bucket, &taken).into_iter().chain(bucket.problems.iter().map(|problem| printable(problem))) {
             let _ = writeln!(text, "{}: {note}.", bucket.name);
