@@ -295,9 +295,24 @@ pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
     inspect_contents(disk, path, &names, problem).await
 }
 
+/// The names that file systems, NAS systems and file managers add to a directory by themselves.
+const SYSTEM_ENTRIES: &str = "
+    lost+found .snapshot .snapshots ~snapshot #snapshot .zfs @Recently-Snapshot @eaDir .@__thumb #recycle @Recycle .recycle
+    $RECYCLE.BIN Thumbs.db desktop.ini .directory .DS_Store .AppleDouble .fseventsd .Spotlight-V100 .TemporaryItems .Trashes
+    .Trash aquota.user aquota.group";
+
+/// Whether the storage system or a file manager, and not a user, creates an entry of this name.
+pub fn is_system_entry(name: &str) -> bool {
+    SYSTEM_ENTRIES.split_whitespace().chain(["System Volume Information"]).any(|known| known.eq_ignore_ascii_case(name))
+        || name.starts_with("._")
+        || name.starts_with(".Trash-")
+}
+
 /// Whether a directory with this entry still counts as empty. `rm -r ZONE/*` leaves the `.gitignore` that a gateway has written.
+///
+/// Such an entry is no evidence that a disk is mounted: the directory gets the checks of any empty one (L9).
 pub fn is_incidental(name: &str) -> bool {
-    matches!(name, "lost+found" | ".gitignore")
+    name == ".gitignore" || is_system_entry(name)
 }
 
 /// Inspects a directory that has no readable identity. Foreign files beside Cairn's do not prevent a rebuild, which leaves them.

@@ -6,6 +6,7 @@ from gateway.disk_faults.embedded import SMALL, Faults, Store
 from harness import ZONES, Gateway, eventually
 
 EMPTY = "are all empty or missing"
+SYSTEM_FOLDERS = ["lost+found", ".snapshot", "@eaDir"]
 
 
 class UnmountedDisks(Faults):
@@ -22,10 +23,11 @@ class UnmountedDisks(Faults):
         self.assert_fails(store.failed_start(), EMPTY, f"touch {store.data}/new-store")
         self.assertFalse(store.disks.exists())
         for path in store.zones.values():
-            (path / "lost+found").mkdir(parents=True)
+            for name in SYSTEM_FOLDERS:
+                (path / name).mkdir(parents=True)
         self.assert_fails(store.failed_start(), EMPTY)
         self.assert_fails(self.shell(f"cairn doctor --data {store.name} {store.zone_options}"), EMPTY)
-        self.assertEqual([path.name for path in store.disks.glob("*/*")], ["lost+found"] * 3)
+        self.assertEqual(sorted(path.name for path in store.disks.glob("*/*")), sorted(SYSTEM_FOLDERS * 3))
         shutil.rmtree(store.disks)
         away.rename(store.disks)
 
@@ -50,7 +52,7 @@ class UnmountedDisks(Faults):
         store = Store(self)
         (store.zones["gland"] / "foreign").touch()
         self.assert_fails(store.failed_start(), "does not belong in a zone")
-        (store.zones["gland"] / "foreign").unlink()
+        (store.zones["gland"] / "foreign").rename(store.zones["gland"] / "Thumbs.db")
         gateway = Gateway(self, store.name, store.command(), wait=False)
 
         def has_an_identity() -> bool:

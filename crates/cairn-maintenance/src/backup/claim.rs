@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_catalog::notes::{BACKUP_RUN, Note};
 use cairn_disk::LockGuard;
+use cairn_disk::zone_directory::is_system_entry;
 use cairn_store::Store;
 
 use super::create::{BackupRun, Start};
@@ -106,7 +107,8 @@ impl Claim {
 /// Fails unless a run may start a backup at this destination, which has none.
 async fn check_new(destination: &Destination, start: Start) -> BackupResult<()> {
     let is_harmless = |name: &String| {
-        [LOCK, "lost+found", &format!("{OWNER}.{UNFINISHED}")].contains(&name.as_str())
+        [LOCK, &format!("{OWNER}.{UNFINISHED}")].contains(&name.as_str())
+            || is_system_entry(name)
             || (destination.medium.is_remote() && [KEY_PREFIX, PROBE_PREFIX].iter().any(|prefix| name.starts_with(prefix)))
     };
     let reason = match start {

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
-use cairn_disk::zone_directory::{Identity, KEY_SHARE};
+use cairn_disk::zone_directory::{Identity, KEY_SHARE, is_system_entry};
 
 use super::finding::Finding;
 
@@ -56,8 +56,7 @@ impl Failures {
     fn directory(&mut self, path: &Path, access: Access) {
         for name in self.names(path) {
             match name.as_str() {
-                // The directory may be a mount point, where this entry belongs to the file system.
-                "lost+found" => {}
+                name if is_system_entry(name) => {}
                 name if SUBDIRECTORIES.contains(&name) => self.directory(&path.join(name), access),
                 name => self.file(&path.join(name), access),
             }

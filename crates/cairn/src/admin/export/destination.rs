@@ -14,6 +14,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use cairn_disk::zone_directory::is_system_entry;
 use serde::Serialize;
 
 pub const INDEX: &str = "_index.jsonl";
@@ -51,7 +52,7 @@ impl ExportDirectory {
     /// Claims a new or empty directory. Of two exports to the same one, only one can create the index.
     pub fn create(path: &Path) -> io::Result<Self> {
         create_directory(path)?;
-        if path.read_dir()?.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
+        if path.read_dir()?.any(|entry| !entry.is_ok_and(|entry| is_system_entry(&entry.file_name().to_string_lossy()))) {
             return Err(io::Error::other("it is not empty"));
         }
         Ok(Self { path: path.to_owned(), index: create_file(&path.join(INDEX))?, numbered: 0 })
