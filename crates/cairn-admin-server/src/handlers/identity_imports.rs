@@ -9,7 +9,7 @@ mod key_plan;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_admin_api::{FailureCode, IdentityImport, IdentitySource, NewIdentityImport, endpoints, ends_with_uid};
+use cairn_admin_api::{FailureCode, IdentityImport, IdentitySource, NewIdentityImport, endpoints};
 use cairn_policy::foreign::{self, ForeignExport};
 use cairn_store::administration::{AccessKeyInfo, Credentials, Tenant};
 use cairn_store::api::Author;
@@ -77,21 +77,9 @@ fn translate(export: &IdentitySource, root_user: Option<&str>) -> ApiResult<Fore
             foreign::from_minio(&files.iter().map(|(name, text)| (name.as_str(), text.0.as_str())).collect(), root_user)
         }
         IdentitySource::Seaweedfs(_) if root_user.is_some() => return Err(ApiError::invalid("only MinIO has a root user")),
-        IdentitySource::Seaweedfs(text) => foreign::from_seaweedfs(&text.0).map(narrow_cosi_users),
+        IdentitySource::Seaweedfs(text) => foreign::from_seaweedfs(&text.0),
     };
     translated.map_err(|error| ApiError::invalid(format!("{error}. Nothing was changed.")))
-}
-
-/// Keeps the users of SeaweedFS's COSI driver from changing a bucket's policy, with which they could publish the bucket. The
-/// translation of `Write` allows that, as SeaweedFS 4.18 does, but the 4.48 that Cozystack runs does not.
-fn narrow_cosi_users(mut export: ForeignExport) -> ForeignExport {
-    const DENY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny",
-        "Action":["s3:PutBucketPolicy","s3:DeleteBucketPolicy"],"Resource":"*"}]}"#;
-    for user in export.entities.iter_mut().filter(|user| user.name.starts_with("ba-") && ends_with_uid(&user.name)) {
-        user.documents.push(("no-bucket-policy".to_owned(), DENY.to_owned()));
-        user.notes.insert("It is from a COSI BucketAccess, so it may not change a bucket's policy.".to_owned());
-    }
-    export
 }
 
 fn source_of(key: &AccessKeyInfo) -> Option<&str> {

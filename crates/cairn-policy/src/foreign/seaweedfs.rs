@@ -251,6 +251,7 @@ fn actions(name: &str) -> Option<&'static [Action]> {
             A::GetBucketVersioning,
             A::GetBucketObjectLockConfiguration,
         ],
+        // SeaweedFS 4.18 also lets `Write` change the bucket's policy, but 4.48 does not. An export does not name its version.
         "Write" => &[
             A::PutObject,
             A::AbortMultipartUpload,
@@ -258,8 +259,6 @@ fn actions(name: &str) -> Option<&'static [Action]> {
             A::DeleteObjectVersion,
             A::PutObjectRetention,
             A::PutObjectLegalHold,
-            A::PutBucketPolicy,
-            A::DeleteBucketPolicy,
             A::PutBucketCors,
             A::PutLifecycleConfiguration,
             A::PutBucketVersioning,

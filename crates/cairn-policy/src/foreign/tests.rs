@@ -167,7 +167,10 @@ fn seaweedfs_actions_keep_their_buckets_and_prefixes() {
     }
     assert!(allowed("List:assets", Action::ListBucket, "") && !allowed("List:assets", Action::ListAllMyBuckets, ""));
     assert!(["Read", "List:assets/*", "Admin:assets/a/*"].iter().all(|entry| !allowed(entry, Action::ListBucket, "")));
-    assert!(!allowed("Write:assets/*", Action::PutBucketPolicy, ""));
+    for action in [Action::PutBucketPolicy, Action::DeleteBucketPolicy] {
+        assert!(["Write", "Write:assets", "Write:assets/*"].iter().all(|entry| !allowed(entry, action, "")));
+        assert!(allowed("Admin:assets", action, ""));
+    }
 }
 
 #[test]
