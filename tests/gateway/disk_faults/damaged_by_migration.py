@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from gateway.disk_faults.embedded import ENCRYPTED, SMALL, Faults, Store, content
-from harness import BUCKET, ZONES, eventually
+from harness import BUCKET, ZONES
 
 FIXTURE = Path(__file__).parents[2] / "fixtures/damaged-by-migration/embedded.tar.xz"
 # The first version of `overwritten-0` is wrong, and the current one is right.
@@ -46,7 +46,7 @@ class Freeze(Faults):
         write_rehearsed_objects(staging.start())
         self.copy_to_target(staging)
         staging.admin("migrate stop")
-        eventually("the rehearsal has stopped", lambda: staging.gateway.admin("migrate status")["state"] == "stopped")
+        self.assertEqual(staging.gateway.admin("migrate status")["state"], "stopped")
         staging.stop()
 
         write_rehearsed_objects(store.start())

@@ -45,7 +45,7 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
         }
         MigrateCommand::Status => client.call(endpoints::GetMigration()).await?,
         MigrateCommand::Wait(timeout) => wait_for_copy(client, output, timeout.limit).await?,
-        MigrateCommand::Stop => client.call(endpoints::StopMigration()).await?,
+        MigrateCommand::Stop => stop(client, output).await?,
         MigrateCommand::Finish => finish(client, output).await?,
     };
     output.result(&migration, || text(&migration))?;
@@ -54,6 +54,18 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
         MigrationState::Stopped if awaits_copy => Err(Failure::new(FailureCode::Internal, "The copy was stopped.")),
         _ => Ok(()),
     }
+}
+
+/// Requests the stop, and waits until the copy has ended.
+async fn stop(client: &Client, output: Output) -> ClientResult<Migration> {
+    const WAIT_MAX: Duration = Duration::from_mins(1);
+    let started = tokio::time::Instant::now();
+    let migration = client.call(endpoints::StopMigration()).await?;
+    let migration = follow(client, output, migration, |_: &Migration| started.elapsed() >= WAIT_MAX).await?;
+    if !has_ended(migration.state) {
+        return Err(Failure::new(FailureCode::Unavailable, "The migration is still stopping; see `cairn admin migrate status`."));
+    }
+    Ok(migration)
 }
 
 /// Requests the cutover, and waits until the migration ends. Fails if a new problem keeps it from finishing.
