@@ -68,6 +68,21 @@ impl Output {
         self.result(&list, || text(&list.items))
     }
 
+    /// Like [`Self::list`], for a list of one tenant. If the command named no tenant, an empty list says that others may differ.
+    pub fn tenant_list<T: Serialize>(
+        self,
+        tenant: Option<&str>,
+        plural: &str,
+        items: Vec<T>,
+        text: impl FnOnce(&[T]) -> String,
+    ) -> Result<(), Failure> {
+        if tenant.is_none() && items.is_empty() {
+            return self
+                .list(items, |_| format!("Your default tenant has no {plural}. For another tenant, add --tenant NAME.\n"));
+        }
+        self.list(items, text)
+    }
+
     /// Like [`Self::list`], for items with users' text, such as a key or a description. That text can look like a command.
     pub fn verbatim_list<T: Serialize>(self, items: Vec<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
         let list = List::new(items, None);

@@ -68,6 +68,7 @@ class Usage(Provider):
         self.assertLessEqual(self.used("--tenant acme")["byteHours"]["STANDARD"], 2 * 2_000_000)
 
         self.admin("bucket delete data --tenant acme")
+        self.assertIn("Your default tenant has no groups", self.admin("group list"))
         self.s3.create_bucket(Bucket="2027-01")
         self.s3.head_bucket(Bucket="2027-01")
         self.assert_traffic("--bucket 2027-01", Counter(reads=1))

@@ -69,7 +69,8 @@ pub enum BucketCommand {
 pub async fn run(client: &Client, output: Output, command: BucketCommand) -> ClientResult<()> {
     match command {
         BucketCommand::List { tenant } => {
-            output.list(client.list(endpoints::ListBuckets(BucketSearch::of(tenant))).await?, render::buckets)
+            let buckets = client.list(endpoints::ListBuckets(BucketSearch::of(tenant.clone()))).await?;
+            output.tenant_list(tenant.as_deref(), "buckets", buckets, render::buckets)
         }
         BucketCommand::Create(arguments) => Box::pin(bucket_create::run(client, output, *arguments)).await,
         BucketCommand::Show { bucket, document: Some(kind), format } => {

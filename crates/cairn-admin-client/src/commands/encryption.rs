@@ -231,7 +231,8 @@ pub async fn run_kms(client: &Client, output: Output, command: KmsCommand) -> Cl
     }
     let (key, done, next) = match command {
         KmsCommand::List { tenant } => {
-            return output.list(client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?, kms_keys);
+            let keys = client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant.clone()))).await?;
+            return output.tenant_list(tenant.as_deref(), "KMS keys", keys, kms_keys);
         }
         KmsCommand::Show(key) => {
             let key = key.find(client).await?;

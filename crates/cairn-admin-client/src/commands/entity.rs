@@ -385,8 +385,8 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
     let noun = kind.noun;
     match request {
         Request::List => {
-            let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant))).await?;
-            output.list(all, |all| table(kind, all))
+            let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant.clone()))).await?;
+            output.tenant_list(tenant.as_deref(), kind.path, all, |all| table(kind, all))
         }
         Request::Delete { name, with_keys } => {
             let removal = EntityRemoval { tenant, with_keys: with_keys.then(|| "true".to_owned()) };
