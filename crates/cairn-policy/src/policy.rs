@@ -113,6 +113,8 @@ struct Statement {
     effect: Effect,
     /// A set of [`crate::Action::bit`].
     actions: u128,
+    /// The first names in its `Action` that match no action. Only an `Allow` of an identity policy has any.
+    unknown_actions: Box<[String]>,
     principals: Selection<Principal>,
     resources: Selection<Resource>,
     own_keys: Option<OwnKeys>,

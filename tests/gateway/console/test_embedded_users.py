@@ -55,7 +55,7 @@ class Users(PersonTest):
         statement = {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::results"}
         text = json.dumps({"Version": "2012-10-17", "Statement": [statement]}, indent=2)
         self.click("Create policy")
-        self.fill({"Name": "listing", "Policy": "\n" + text.replace("ListBucket", "ListBuckt")})
+        self.fill({"Name": "listing", "Policy": "\n" + text.replace("Allow", "Deny").replace("ListBucket", "ListBuckt")})
         self.click("Create")
         self.sees('did you mean "s3:ListBucket"? (line 7)')
         self.check_page("create-policy")

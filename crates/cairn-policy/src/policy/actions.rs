@@ -60,11 +60,22 @@ pub(super) struct Parsed {
     pub set: u128,
     /// Whether a pattern matches only actions that Cairn never checks.
     pub names_unchecked: bool,
+    /// The patterns that match no action of S3.
+    pub unknown: Vec<String>,
 }
 
-/// Each pattern must match some action of S3.
-pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<Parsed, String> {
-    let mut parsed = Parsed { set: 0, names_unchecked: false };
+fn is_unchecked(text: &str) -> bool {
+    UNCHECKED_NAMES.matching(text) != 0 || MORE_NAMES.matching(text) != 0
+}
+
+/// Says that a pattern matches no action of S3, and suggests a similar name.
+pub(super) fn describe_unknown(text: &str) -> String {
+    unknown("action", text, Action::ALL.iter().map(|action| action.name()).chain(unchecked()))
+}
+
+/// Without `accepts_unknown`, each pattern must match some action of S3.
+pub(super) fn parse(patterns: &[&str], is_negated: bool, accepts_unknown: bool) -> Result<Parsed, String> {
+    let mut parsed = Parsed { set: 0, names_unchecked: false, unknown: Vec::new() };
     for &text in patterns {
         let lower = text.to_ascii_lowercase();
         if lower != "*" && !lower.starts_with("s3:") {
@@ -76,8 +87,11 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<Parsed, Strin
         let bits = CHECKED_NAMES.matching(text);
         parsed.set |= bits;
         parsed.names_unchecked |= bits == 0;
-        if bits == 0 && UNCHECKED_NAMES.matching(text) == 0 && MORE_NAMES.matching(text) == 0 {
-            return Err(unknown("action", text, Action::ALL.iter().map(|action| action.name()).chain(unchecked())));
+        if bits == 0 && !is_unchecked(text) {
+            if !accepts_unknown {
+                return Err(describe_unknown(text));
+            }
+            parsed.unknown.push(text.to_owned());
         }
     }
     Ok(if is_negated { Parsed { set: !parsed.set, ..parsed } } else { parsed })

@@ -35,7 +35,7 @@ impl OwnKeyAction {
 
 /// Rejects an action that looks like a misspelling of one of [`NAMES`]. Other `iam:` actions are accepted without effect, so a
 /// misspelt Deny would deny nothing.
-fn check_spelling(text: &str) -> Result<(), String> {
+pub(super) fn check_spelling(text: &str) -> Result<(), String> {
     let lower = text.to_ascii_lowercase();
     let Some(name) = lower.strip_prefix("iam:").filter(|name| !name.contains(['*', '?'])) else { return Ok(()) };
     let meant = NAMES.iter().find(|known| (1..=2).contains(&strsim::osa_distance(name, &known.to_ascii_lowercase())));
@@ -66,7 +66,6 @@ impl OwnKeys {
         resources: &Selection<&str>,
         patterns: &mut PatternParser,
     ) -> Result<Option<Self>, String> {
-        actions.values.iter().try_for_each(|text| check_spelling(text))?;
         let named = actions.values.iter().fold(0, |all, text| all | FULL_NAMES.matching(text));
         let mut set = 0_u8;
         for index in 0..NAMES.len() {

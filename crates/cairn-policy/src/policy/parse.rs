@@ -3,12 +3,15 @@
 use super::binding::Holders;
 use super::json::{self, Json, Members};
 use super::message::{quote, unknown};
-use super::own_keys::OwnKeys;
+use super::own_keys::{OwnKeys, check_spelling};
 use super::pattern::PatternParser;
 use super::principal::Principal;
 use super::resource::{self, Resource, split_arn};
 use super::{Effect, Policy, PolicyKind, Selection, Statement, actions, condition};
 use crate::Action;
+
+/// How many unknown actions of one statement get a warning.
+const UNKNOWN_ACTIONS_MAX: usize = 10;
 
 const STATEMENT_ELEMENTS: &[&str] =
     &["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
@@ -97,7 +100,17 @@ fn statement(
     let (of_others, of_s3): (Vec<&str>, Vec<_>) =
         named.values.iter().copied().partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
     of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
-    let actions::Parsed { set: actions, names_unchecked } = actions::parse(&of_s3, is_negated)?;
+    // Here a mistake can only withhold access, and IAM accepts it. In a `Deny` or a `NotAction` it could give access.
+    let accepts_unknown = kind == PolicyKind::Identity && effect == Effect::Allow && !is_negated;
+    let actions::Parsed { set: actions, names_unchecked, unknown: mut unknown_actions } =
+        actions::parse(&of_s3, is_negated, accepts_unknown)?;
+    if accepts_unknown {
+        unknown_actions.extend(of_others.iter().copied().filter(|text| check_spelling(text).is_err()).map(str::to_owned));
+    } else if kind == PolicyKind::Identity {
+        of_others.iter().copied().try_for_each(check_spelling)?;
+    }
+    unknown_actions.truncate(UNKNOWN_ACTIONS_MAX);
+    let unknown_actions = unknown_actions.into_boxed_slice();
     let actions =
         if effect == Effect::Allow { actions::mark_named_hold(actions::limit_allowed(actions, &of_s3), &of_s3) } else { actions };
 
@@ -110,7 +123,17 @@ fn statement(
     if of_s3.is_empty() && actions == 0 && own_keys.is_none() {
         // The statement applies to no request, and its resources and condition keys are those of other services.
         let resources = Selection { values: Vec::new(), is_negated: false };
-        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new(), holders });
+        return Ok(Statement {
+            sid,
+            effect,
+            actions,
+            unknown_actions,
+            principals,
+            resources,
+            own_keys,
+            conditions: Vec::new(),
+            holders,
+        });
     }
     if !of_others.is_empty() || own_keys.is_some() {
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
@@ -124,7 +147,7 @@ fn statement(
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
 
-    let statement = Statement { sid, effect, actions, principals, resources, own_keys, conditions, holders };
+    let statement = Statement { sid, effect, actions, unknown_actions, principals, resources, own_keys, conditions, holders };
     check_can_apply(&statement, bucket)?;
     Ok(statement)
 }

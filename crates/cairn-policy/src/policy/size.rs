@@ -51,6 +51,7 @@ impl Statement {
         };
         allocated(self.sid.as_ref().map_or(0, String::len))
             + if self.holders == Holders::default() { 0 } else { MAP_NODE_BYTES }
+            + of_list(&self.unknown_actions, |name: &String| allocated(name.len()))
             + of_list(&self.principals.values, of_principal)
             + of_list(&self.resources.values, Resource::owned_bytes)
             + of_list(&self.conditions, Condition::owned_bytes)

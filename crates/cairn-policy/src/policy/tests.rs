@@ -261,11 +261,27 @@ fn warns_of_a_statement_that_allows_nothing() {
         (json!({"Action": ["iam:CreateUser", "s3:GetDataAccess"]}), "checks none of its actions"),
         (json!({"Action": "iam:GetUser", "Resource": "arn:aws:iam::*:user/${aws:username}"}), ""),
         (json!({"Action": "iam:GetUser", "Resource": "arn:aws:iam::acme:user/${aws:username}"}), "own keys"),
+        (json!({"Action": ["s3:*", "s3:GetObjekt"]}), "did you mean \"s3:GetObject\"?"),
+        (json!({"Action": ["s3:*", "iam:CreateAcessKey"]}), "did you mean \"iam:CreateAccessKey\"?"),
         (mfa("Bool"), "no request to Cairn has"),
         (mfa("BoolIfExists"), ""),
     ] {
         let warnings = identity_policy(&changes).statement_warnings().concat();
         assert!(warnings.contains(expected) && warnings.is_empty() == expected.is_empty(), "{changes}: {warnings}");
+    }
+}
+
+#[test]
+fn only_an_allow_of_an_identity_policy_may_have_an_unknown_action() {
+    for (kind, effect, element, is_valid) in [
+        (PolicyKind::Identity, "Allow", "Action", true),
+        (PolicyKind::Identity, "Allow", "NotAction", false),
+        (PolicyKind::Identity, "Deny", "Action", false),
+        (PolicyKind::Identity, "Deny", "NotAction", false),
+        (PolicyKind::Key, "Allow", "Action", false),
+    ] {
+        let text = document(&json!({"Effect": effect, element: "s3:ListObjectsV2", "Resource": "*"}));
+        assert_eq!(Policy::parse(&text, kind).is_ok(), is_valid, "{kind}: {text}");
     }
 }
 

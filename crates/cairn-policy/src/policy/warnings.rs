@@ -6,6 +6,7 @@ use cairn_types::records::PolicyBinding;
 use super::binding::Holders;
 use super::condition::Condition;
 use super::message::quote;
+use super::own_keys::check_spelling;
 use super::principal::{Credentials, Principal};
 use super::resource::Resource;
 use super::{Effect, Named, Policy, Statement, actions};
@@ -15,13 +16,19 @@ use crate::{KeyFacts, ResourceType};
 const REBIND: &str = "Only a statement that you add beside this one, with another Sid, names the current one";
 
 impl Policy {
-    /// Returns a sentence for each `Allow` statement that applies to no request.
+    /// Returns a sentence for each `Allow` statement that applies to no request, and for its unknown actions.
     pub fn statement_warnings(&self) -> Vec<String> {
-        let allows = (1..).zip(&self.statements).filter(|(_, statement)| statement.effect == Effect::Allow);
-        let warning = |(number, statement): (usize, &Statement)| {
-            statement.why_idle().map(|why| format!("Statement {number} allows nothing: {why}."))
-        };
-        allows.filter_map(warning).collect()
+        let allows = (1_usize..).zip(&self.statements).filter(|(_, statement)| statement.effect == Effect::Allow);
+        let mut warnings = Vec::new();
+        for (number, statement) in allows {
+            for name in &statement.unknown_actions {
+                let problem = check_spelling(name).err().unwrap_or_else(|| actions::describe_unknown(name));
+                let end = if problem.ends_with('?') { "" } else { "." };
+                warnings.push(format!("Statement {number} has a name that allows nothing: {problem}{end}"));
+            }
+            warnings.extend(statement.why_idle().map(|why| format!("Statement {number} allows nothing: {why}.")));
+        }
+        warnings
     }
 
     /// Returns a warning if the policy tests the client's address, for a gateway that sees only its proxies.
