@@ -64,6 +64,16 @@ class UnmountedDisks(Faults):
         gateway.kill()
         store.start().put("object", size=SMALL)
 
+    def test_a_store_starts_beside_the_files_of_other_programs_and_keeps_them(self) -> None:
+        store = self.served()
+        directories = [path for path in store.disks.glob("*/**/*") if path.is_dir()]
+        for directory in directories:
+            (directory / "Thumbs.db").write_text("stray")
+            (directory / "@eaDir").mkdir()
+        self.assertEqual(store.start().unreadable(), [])
+        store.stop()
+        self.assertEqual([len(list(store.disks.rglob(name))) for name in ["Thumbs.db", "@eaDir"]], [len(directories)] * 2)
+
     def test_an_administrator_permits_one_new_store(self) -> None:
         store = self.served()
         original = store.copy("original")
