@@ -265,9 +265,11 @@ impl Condition {
 
     /// Whether the condition requires a value for a key that is absent from every request.
     pub fn never_holds(&self) -> bool {
-        if !matches!(self.key, Key::AwsOrigin | Key::Absent) {
-            return false;
-        }
+        matches!(self.key, Key::AwsOrigin | Key::Absent) && self.needs_value()
+    }
+
+    /// Whether the condition is false for a request that lacks its key.
+    pub fn needs_value(&self) -> bool {
         if let Test::Null(expected) = &self.test {
             return !expected.contains(&true);
         }

@@ -145,7 +145,14 @@ fn statement(
     let resources = resources.into_iter().map(|text| Resource::parse(text, kind, bucket, patterns));
     let resources = Selection { values: resources.collect::<Result<Vec<_>, _>>()?, is_negated };
 
-    let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
+    let conditions: Vec<condition::Condition> =
+        members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
+
+    // IAM accepts an `Allow` whose condition needs a key that none of its actions has. It allows nothing.
+    let is_idle = accepts_unknown
+        && actions::without_control(actions) != 0
+        && conditions.iter().any(|condition| condition.needs_value() && condition.check_applies_to(actions).is_err());
+    let actions = if is_idle { 0 } else { actions };
 
     let statement = Statement { sid, effect, actions, unknown_actions, principals, resources, own_keys, conditions, holders };
     check_can_apply(&statement, bucket)?;

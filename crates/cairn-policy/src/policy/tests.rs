@@ -263,6 +263,7 @@ fn warns_of_a_statement_that_allows_nothing() {
         (json!({"Action": "iam:GetUser", "Resource": "arn:aws:iam::acme:user/${aws:username}"}), "own keys"),
         (json!({"Action": ["s3:*", "s3:GetObjekt"]}), "did you mean \"s3:GetObject\"?"),
         (json!({"Action": ["s3:*", "iam:CreateAcessKey"]}), "did you mean \"iam:CreateAccessKey\"?"),
+        (json!({"Action": "s3:DeleteObject", "Condition": {"StringLike": {"s3:prefix": "a*"}}}), "condition applies to none"),
         (mfa("Bool"), "no request to Cairn has"),
         (mfa("BoolIfExists"), ""),
     ] {

@@ -138,6 +138,8 @@ impl Statement {
             )
         } else if self.own_keys.is_some() {
             Some("actions on a user's own keys need the resource arn:aws:iam::*:user/${aws:username}")
+        } else if self.conditions.iter().any(|condition| condition.check_applies_to(self.actions).is_err()) {
+            Some("its condition applies to none of its actions")
         } else {
             Some("Cairn checks none of its actions")
         }
