@@ -41,10 +41,12 @@ class Replication(Changing):
         described = {"ContentType": "text/x-test", "CacheControl": "max-age=1", "Metadata": {"colour": "blue"}}
         first = s3.put_object(Bucket="data", Key="a b/é+", Body=b"first", Tagging="x=y", **described)["VersionId"]
         s3.put_object(Bucket="data", Key="empty", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=until)
-        s3.put_object(Bucket="data", Key="sealed", Body=b"sealed", ServerSideEncryption="AES256")
+        s3.put_object(
+            Bucket="data", Key="sealed", Body=b"sealed", ServerSideEncryption="AES256", StorageClass="REDUCED_REDUNDANCY"
+        )
         (self.directory / "large").write_bytes(os.urandom(17 << 20))
         s3.upload_file(str(self.directory / "large"), "data", "large")
-        s3.put_object(Bucket="data", Key="gone", Body=b"gone")
+        s3.put_object(Bucket="data", Key="gone", Body=b"gone", StorageClass="GLACIER")  # MinIO lacks this class.
         s3.delete_object(Bucket="data", Key="gone")
         self.admin("replication wait data")
         self.assertEqual([self.status_of("old"), self.status_of("large")], [None, "COMPLETED"])
@@ -54,6 +56,7 @@ class Replication(Changing):
             return minio.s3.head_object(Bucket="copy", Key=key)
 
         self.assertEqual({name: replica("a b/é+")[name] for name in described}, described)
+        self.assertEqual(replica("sealed")["StorageClass"], "REDUCED_REDUNDANCY")
         self.assertEqual(replica("large")["ETag"], s3.head_object(Bucket="data", Key="large")["ETag"])
         self.assertEqual(
             (replica("sealed")["ServerSideEncryption"], replica("empty")["ObjectLockMode"]), ("AES256", "GOVERNANCE")

@@ -10,6 +10,7 @@ use cairn_s3_wire::xml::{self, Element, leaf, node};
 use cairn_store::api::{LockConfiguration, ObjectHead, ObjectLock, ObjectStore};
 use cairn_store::metering::{BucketMeter, Throttle};
 use cairn_types::WallTime;
+use cairn_types::records::StorageClass;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -34,6 +35,8 @@ pub struct Destination {
     pub marks_replicas: bool,
     /// Set once the destination has confirmed that it encrypts.
     pub encrypts: OnceCell<()>,
+    /// The storage classes that the destination has accepted.
+    pub classes: Mutex<Vec<StorageClass>>,
     /// See [`Self::lock_configuration`].
     pub locks: OnceCell<RemoteResult<Option<LockConfiguration>>>,
     /// Set once an encrypted replica had another ETag than its version.
@@ -87,6 +90,7 @@ impl Destination {
             software: Software::of(&headers),
             marks_replicas: header(&headers, "server") != Some("AmazonS3"),
             encrypts: OnceCell::new(),
+            classes: Mutex::default(),
             locks: OnceCell::new(),
             hides_etags: AtomicBool::new(false),
             directories: Mutex::default(),

@@ -14,6 +14,7 @@ pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
 pub const LOCK_MODE: &str = "x-amz-object-lock-mode";
 pub const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub const STORAGE_CLASS: &str = "x-amz-storage-class";
 const USER_PREFIX: &str = "x-amz-meta-";
 /// A retention that ends within this many milliseconds is not sent, because S3 rejects a date in the past.
 const RETENTION_MARGIN_MS: u64 = 10_000;
@@ -87,7 +88,7 @@ pub fn with_attributes(
     let tags = tags.collect::<Vec<_>>().join("&");
     Ok(request
         .header("x-amz-tagging", Some(&*tags).filter(|tags| has_tags && !tags.is_empty()))
-        .header("x-amz-storage-class", rule.storage_class.as_deref())
+        .header(STORAGE_CLASS, rule.storage_class.as_deref())
         .header(LOCK_MODE, retention.map(|retention| retention.mode.name()))
         .header(LOCK_UNTIL, retention.map(|retention| date::iso8601_string(retention.until.0)).as_deref())
         .header(LEGAL_HOLD, head.lock.filter(|lock| lock.legal_hold == LegalHold::On).map(|_| "ON")))

@@ -322,7 +322,7 @@ impl<'a> Sender<'a> {
             let plain = || {
                 destination
                     .as_replica(destination.upload_request(&key))
-                    .header("x-amz-storage-class", rule.storage_class.as_deref())
+                    .header(headers::STORAGE_CLASS, rule.storage_class.as_deref())
             };
             for request in [plain(), headers::with_encryption(plain(), rule)] {
                 if destination.send_one_byte(&key, request).await.is_ok() {

@@ -8,7 +8,7 @@ use cairn_s3_wire::client::{Request, header};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::api::{ObjectHead, StoreError, StoreResult};
 use cairn_types::WallTime;
-use cairn_types::records::ReplicationRule;
+use cairn_types::records::{ReplicationRule, StorageClass};
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use http::{HeaderMap, Method};
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::compare::receipt;
 use super::destination::{Destination, NULL, id_of};
-use super::headers::{ENCRYPTION, is_encrypted, with_attributes, with_encryption};
+use super::headers::{ENCRYPTION, STORAGE_CLASS, is_encrypted, with_attributes, with_encryption};
 use crate::{RemoteError, RemoteResult};
 
 /// An object above this size is *large*. It waits only for other large objects, and no small object waits for it (N7).
@@ -170,6 +170,12 @@ impl Destination {
             self.encrypts.get_or_try_init(|| self.check_encryption(key, rule)).await?;
             request = with_encryption(request, rule);
         }
+        if rule.storage_class.is_none()
+            && head.storage_class != StorageClass::Standard
+            && self.accepts_class(key, head, rule).await?
+        {
+            request = request.header(STORAGE_CLASS, head.storage_class.name());
+        }
         let is_small = head.length <= SMALL_BYTES_MAX;
         let _memory = if is_small { self.remote.uploads.admit_small(head).await } else { None };
         let _permits = self.remote.requests.acquire_many(if is_small { permits(part_length) } else { 0 }).await;
@@ -250,6 +256,26 @@ impl Destination {
         let part = self.upload_part(key, &upload, 1, Bytes::from_static(b"0")).await;
         self.abort(key, &upload).await;
         part
+    }
+
+    /// Whether the destination accepts a test upload in the version's storage class. MinIO, for example, has only two classes.
+    async fn accepts_class(&self, key: &str, head: &ObjectHead, rule: &ReplicationRule) -> RemoteResult<bool> {
+        let class = head.storage_class;
+        if self.classes.lock().contains(&class) {
+            return Ok(true);
+        }
+        let key = super::names::multipart_key(key);
+        let request = self.as_replica(self.upload_request(&key)).header(STORAGE_CLASS, class.name());
+        let request = if is_encrypted(head) { with_encryption(request, rule) } else { request };
+        match self.create_upload(request).await {
+            Ok(started) => {
+                self.abort(&key, &started.id).await;
+                self.classes.lock().push(class);
+                Ok(true)
+            }
+            Err(RemoteError::Invalid(_) | RemoteError::Refused(_) | RemoteError::Untransferable(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Fails unless the destination confirms the encryption of a test upload. A destination that ignores the encryption header
