@@ -50,6 +50,8 @@ pub struct AdminConfig {
     pub weak_points: WeakPointCheck,
     /// Describes a fault of the process's log.
     pub log_check: fn() -> Option<String>,
+    /// Describes each of the gateway's certificates that expires soon.
+    pub certificate_check: Box<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
 /// What exists only once the store is open. The S3 service and the console hold the [`Admin`], so these references are weak.
@@ -114,6 +116,7 @@ impl Admin {
             load_target: |_| Err("this gateway has no store".to_owned()),
             weak_points: Box::new(|| Box::pin(std::future::pending())),
             log_check: || None,
+            certificate_check: Box::new(Vec::new),
         })
     }
 

@@ -190,6 +190,8 @@ async fn listen(
     let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
     let admin_port = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
     let console = crate::console::bind(options, admin_api.as_ref()).await?;
+    let certificates = setup.certificates.clone();
+    let clock = setup.environment.clock.clone();
     let admin = Admin::new(AdminConfig {
         data: setup.data.path.clone(),
         zone_locations: setup.zones.to_vec(),
@@ -203,6 +205,10 @@ async fn listen(
         load_target,
         weak_points: crate::doctor::redundancy::weak_points(&setup.environment, foundation, setup.placement.clone()),
         log_check: logging::warning,
+        certificate_check: Box::new(move || {
+            let now = clock.wall().as_secs();
+            certificates.iter().filter_map(|loaded| loaded.status().expiry_warning(now)).collect()
+        }),
     });
     let metrics = Metrics::new(admin.clone(), setup.certificates.clone(), setup.placement.clone());
     let metrics_address = metrics_port.as_ref().and_then(|port| port.local_addr().ok());

@@ -126,6 +126,23 @@ pub struct CertificateStatus {
     pub not_before_seconds: Option<u64>,
 }
 
+impl CertificateStatus {
+    /// The warning of `cairn status` if the certificate expires soon, or has expired. `now` is in Unix seconds.
+    pub fn expiry_warning(&self, now: u64) -> Option<String> {
+        let (not_before, not_after) = self.not_before_seconds.zip(self.not_after_seconds)?;
+        if !crate::doctor::certificate::needs_renewal(not_before, not_after, now) {
+            return None;
+        }
+        let verb = if now > not_after { "expired" } else { "expires" };
+        let time = cairn_s3::text::date::iso8601(not_after.saturating_mul(1000));
+        let day = String::from_utf8_lossy(time.get(..10).unwrap_or_default());
+        Some(format!(
+            "This gateway's TLS certificate for {} {verb} on {day}. Renew it; the gateway reloads the files.",
+            self.name
+        ))
+    }
+}
+
 impl Certificates {
     /// Loads the certificates. Blocks on disk I/O.
     pub fn load(purpose: Purpose, files: Files) -> Result<Self, String> {

@@ -25,8 +25,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             check("the keys of people", of_people(services))
         );
         let own_log = (context.admin.config.log_check)();
+        let certificates = (context.admin.config.certificate_check)();
         let manifests = context.admin.manifest_findings.lock().clone();
-        Ok(Warnings { warnings: own_log.into_iter().chain(manifests).chain(quotas).chain(logs).chain(people).collect() })
+        let own = certificates.into_iter().chain(own_log).chain(manifests);
+        Ok(Warnings { warnings: own.chain(quotas).chain(logs).chain(people).collect() })
     })
 }
 

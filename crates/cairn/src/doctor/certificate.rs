@@ -3,6 +3,14 @@
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode as _, SliceReader, Tag, Tagged as _};
 
+/// Warn this long before a certificate expires, or in the last tenth of its life if that is longer.
+const RENEW_BEFORE_SECONDS: u64 = 14 * 86_400;
+
+/// Whether a certificate with this validity period expires soon, or has expired. The times are in seconds since 1970.
+pub fn needs_renewal(not_before: u64, not_after: u64, now: u64) -> bool {
+    not_after.saturating_sub(now) < RENEW_BEFORE_SECONDS.max(not_after.saturating_sub(not_before) / 10)
+}
+
 /// A validity period, in seconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {

@@ -37,8 +37,6 @@ const SYNC_SLOW: Duration = Duration::from_millis(20);
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// File descriptors that a busy gateway may need for its connections and files.
 const FILES_MIN: u64 = 16_384;
-/// Warn this long before a certificate expires, or in the last tenth of its life if that is longer.
-const RENEW_BEFORE_SECONDS: u64 = 14 * 86_400;
 /// 2026-01-01. A clock that shows an earlier time is wrong.
 const NOW_MIN_SECONDS: u64 = 1_767_225_600;
 /// How far in the future a file's modification time may be.
@@ -438,7 +436,7 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
     let renew = "Renew it. A running gateway reloads the files automatically.";
     if now < from || now > to {
         Finding::problem(check, found, "It is not valid now, so clients refuse to connect.", renew)
-    } else if to - now < RENEW_BEFORE_SECONDS.max((to - from) / 10) {
+    } else if certificate::needs_renewal(from, to, now) {
         Finding::warning(check, found, "It expires soon. After that, clients refuse to connect.", renew)
     } else {
         Finding::good(check, found)

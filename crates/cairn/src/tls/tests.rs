@@ -175,3 +175,19 @@ fn each_cipher_suite_has_a_name_of_its_own() {
     let names: std::collections::BTreeSet<_> = suites.iter().filter_map(|suite| super::openssl_name(suite.suite())).collect();
     assert_eq!(names.len(), suites.len());
 }
+
+#[test]
+fn warns_of_a_certificate_that_expires_soon() {
+    const DAY: u64 = 86_400;
+    let status = super::CertificateStatus {
+        name: "s3".to_owned(),
+        replaced: 0,
+        failed: 0,
+        is_stale: false,
+        not_after_seconds: Some(30 * DAY),
+        not_before_seconds: Some(0),
+    };
+    assert_eq!(status.expiry_warning(15 * DAY), None);
+    assert!(status.expiry_warning(29 * DAY).unwrap().contains("s3 expires on 1970-01-31"));
+    assert!(status.expiry_warning(31 * DAY).unwrap().contains("s3 expired on 1970-01-31"));
+}
