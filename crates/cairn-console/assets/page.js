@@ -177,6 +177,8 @@ export async function refresh(isUrgent = false) {
   try {
     const { response, page } = await fetchPage(url);
     if (url !== location.href) return response.ok;
+    // Leaving the document would drop the uploads that are running or have failed.
+    if (residence.isNeeded && (response.redirected || page.body.dataset.identity !== document.body.dataset.identity)) return false;
     if (response.redirected) location.assign(response.url);
     if (response.ok && !response.redirected && page.body.dataset.identity !== document.body.dataset.identity) location.reload();
     for (const region of document.querySelectorAll("[data-region]")) {

@@ -1,5 +1,5 @@
 // Uploads chosen or dropped files and folders. A large file goes in parts, and cancelling it aborts its multipart upload.
-// The queue and its panel stay while the user opens other pages.
+// The queue and its panel stay while the user opens other pages, until each failed file is retried or dismissed.
 
 import { RequestError, confirmed, escaped, find, messageOf, notify, post, refresh, residence } from "./page.js";
 
@@ -13,9 +13,15 @@ const ATTEMPTS = 4;
 const SAMPLE_BYTES = 1024 * 1024;
 
 /** @typedef {{file: File, path: string}} Source */
-/** @typedef {Source & {page: DOMStringMap, mayReplace: () => Promise<boolean>}} Job `page` is the data of the folder's page. */
+/** @typedef {Source & {page: DOMStringMap, mayReplace: () => Promise<boolean>, mayBeStored?: boolean}} Job
+ *   `page` is the data of the folder's page. `mayBeStored` is set once a write of the object has had an unknown outcome. */
 /** @typedef {(step: string, fields?: Record<string, string>, body?: Blob | URLSearchParams,
  *   options?: Parameters<typeof post>[2]) => ReturnType<typeof post>} Send Sends a request about one file. */
+
+/** @param {unknown} error @returns {boolean} */
+function isTransient(error) {
+  return error instanceof RequestError && (error.status === 0 || error.status >= 500);
+}
 
 /**
  * Repeats a request after a server error or a lost connection.
@@ -28,8 +34,7 @@ async function withRetries(signal, send) {
     try {
       return await send();
     } catch (error) {
-      const isTransient = error instanceof RequestError && (error.status === 0 || error.status >= 500);
-      if (!isTransient || signal.aborted || attempt === ATTEMPTS) throw error;
+      if (!isTransient(error) || signal.aborted || attempt === ATTEMPTS) throw error;
       await new Promise((resolve) => setTimeout(resolve, 500 * 2 ** attempt));
     }
   }
@@ -79,6 +84,26 @@ async function transfer(file, send, signal, progress) {
   }
 }
 
+/**
+ * Whether the object has exactly the file's bytes. False if the session may not read it.
+ * @param {File} file @param {string} key @param {DOMStringMap} page @param {AbortSignal} signal
+ * @returns {Promise<boolean>}
+ */
+async function hasContentOf(file, key, page, signal) {
+  const query = new URLSearchParams({ key, "page_identity": page.identity ?? "" });
+  const response = await fetch(`${page.contentUrl}?${query}`, { signal });
+  if (response.status === 403) return false;
+  if (!response.ok || !response.body) throw new RequestError("Cannot check whether the file was stored.", response.status);
+  const reader = response.body.getReader();
+  for (let offset = 0; ; ) {
+    const { value: stored } = await reader.read();
+    if (!stored) return offset === file.size;
+    const own = new Uint8Array(await file.slice(offset, offset + stored.length).arrayBuffer());
+    if (stored.some((byte, index) => byte !== own[index])) return reader.cancel().then(() => false);
+    offset += stored.length;
+  }
+}
+
 /** @param {FileSystemEntry} entry @returns {AsyncGenerator<Source>} */
 async function* walk(entry) {
   if (entry.isFile) {
@@ -102,16 +127,30 @@ class Uploads {
   waiting = [];
   /** @type {Set<AbortController>} */
   running = new Set();
-  counts = { uploaded: 0, skipped: 0, cancelled: 0, failed: 0 };
+  /** @type {Map<Job, HTMLElement>} The failed files, with their rows. */
+  failed = new Map();
+  counts = { uploaded: 0, skipped: 0, cancelled: 0 };
 
   /** @param {HTMLElement} panel */
   constructor(panel) {
     this.panel = panel;
     this.cancelAll = find("button", HTMLElement, panel);
     this.dismiss = find("[data-dismiss]", HTMLElement, panel);
+    this.retry = find("[data-retry]", HTMLElement, panel);
+    this.signIn = find("[data-sign-in]", HTMLElement, panel);
+    this.retry.onclick = () => {
+      for (const [job, row] of this.failed) {
+        row.remove();
+        this.waiting.push(job);
+      }
+      this.failed.clear();
+      this.signIn.hidden = true;
+      this.advance();
+    };
     this.dismiss.onclick = () => {
       find("ul", HTMLElement, panel).replaceChildren();
-      panel.hidden = true;
+      panel.hidden = this.signIn.hidden = true;
+      residence.isNeeded = false;
       uploads = undefined;
     };
     this.cancelAll.onclick = () => {
@@ -135,17 +174,20 @@ class Uploads {
   /** @returns {void} */
   advance() {
     for (const job of this.waiting.splice(0, FILES_AT_ONCE - this.running.size)) this.run(job);
-    const counts = Object.entries({ ...this.counts, remaining: this.waiting.length + this.running.size });
+    const counts = Object.entries({ ...this.counts, failed: this.failed.size, remaining: this.waiting.length + this.running.size });
     const summary = counts.filter(([, count]) => count > 0).map(([name, count]) => `${count} ${name}`);
     find("strong", HTMLElement, this.panel).textContent = `Files: ${summary.join(", ")}`;
     this.panel.hidden = false;
     this.cancelAll.hidden = this.running.size === 0;
-    this.dismiss.hidden = residence.isNeeded = this.running.size > 0;
+    this.dismiss.hidden = this.running.size > 0;
+    this.retry.hidden = this.failed.size === 0;
+    residence.isNeeded = this.running.size > 0 || this.failed.size > 0;
     if (this.running.size === 0) refresh(true);
   }
 
   /** @param {Job} job @returns {Promise<void>} */
-  async run({ file, path, page, mayReplace }) {
+  async run(job) {
+    const { file, path, page, mayReplace } = job;
     const controller = new AbortController();
     const { signal } = controller;
     this.running.add(controller);
@@ -162,19 +204,34 @@ class Uploads {
     /** @param {boolean} replaces @returns {Promise<boolean>} False if the object exists and was not replaced. */
     const store = async (replaces) => {
       /** @type {Send} */
-      const send = (step, fields, body, options) =>
-        post(`${page.url}${step}?${new URLSearchParams({ key, replace: replaces ? "on" : "", ...fields })}`, body, { ...options, page });
+      const send = async (step, fields, body, options) => {
+        const query = new URLSearchParams({ key, replace: replaces ? "on" : "", ...fields });
+        try {
+          return await post(`${page.url}${step}?${query}`, body, { ...options, page });
+        } catch (error) {
+          const writesObject = step === "/complete" || body === file;
+          if (writesObject && isTransient(error)) job.mayBeStored = true;
+          throw error;
+        }
+      };
       if (!replaces && (await withRetries(signal, () => send("/check"))).exists) return false;
       return transfer(file, send, signal, progress).then(() => true, (error) => error.status !== 412 && Promise.reject(error));
     };
     try {
-      const isStored = (await store(page.versioning === "enabled")) || ((await mayReplace()) && (await store(true)));
+      const isStored = (await store(page.versioning === "enabled")) ||
+        (job.mayBeStored && (await hasContentOf(file, key, page, signal))) ||
+        ((await mayReplace()) && (await store(true)));
       this.counts[isStored ? "uploaded" : "skipped"]++;
       row.remove();
     } catch (error) {
-      this.counts[signal.aborted ? "cancelled" : "failed"]++;
-      if (signal.aborted) row.remove();
-      else notify(`${path}: ${messageOf(error)}`, "bad", row);
+      if (signal.aborted) {
+        this.counts.cancelled++;
+        row.remove();
+      } else {
+        this.failed.set(job, row);
+        notify(`${path}: ${messageOf(error)}`, "bad", row);
+        if (error instanceof RequestError && error.status === 401) this.signIn.hidden = false;
+      }
       controller.abort();
     }
     this.running.delete(controller);

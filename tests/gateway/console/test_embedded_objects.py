@@ -7,7 +7,7 @@ from pathlib import Path
 import av
 from harness import LONG, eventually
 from pages import BrowserTest, fetch
-from playwright.sync_api import expect
+from playwright.sync_api import Route, expect
 
 PICTURE = """<svg xmlns="http://www.w3.org/2000/svg" width="480" height="270"><script>localStorage.ran = 1</script>
     <path d="M0 0h480v270H0z" fill="#bde"/><path d="M0 270L150 70l90 120 70-70 170 150z" fill="#367"/></svg>"""
@@ -92,6 +92,33 @@ class Objects(BrowserTest):
         self.click("Cancel")
         self.sees("1 cancelled")
         self.assertNotIn("Uploads", self.gateway.s3.list_multipart_uploads(Bucket="inbox"))
+
+    def test_a_failed_upload_is_counted_and_retried(self) -> None:
+        self.gateway.bucket("resumed")
+        self.sign_in("/buckets/resumed")
+        self.page.context.clear_cookies()
+        self.upload("late.txt", b"late")
+        self.sees("Files: 1 failed")
+        self.check_page("upload-failed")
+        first = self.page
+        with first.context.expect_page() as opened:
+            first.get_by_role("link", name="Sign in again in a new tab").click()
+        self.page = opened.value
+        self.page.wait_for_url(lambda url: "/sign-in?next=" in url)
+        self.sign_in(self.page.url)
+        self.page.close()
+        self.page = first
+        self.click("Retry failed")
+        self.sees("Files: 1 uploaded")
+
+        def lose_response(route: Route) -> None:
+            self.gateway.put("resumed", "lost.txt", body=b"lost")
+            route.abort()
+
+        self.page.route("**/upload?*", lose_response, times=1)
+        self.upload("lost.txt", b"lost")
+        self.sees("Files: 2 uploaded")
+        self.assertEqual(["late.txt", "lost.txt"], self.gateway.keys("resumed"))
 
     def test_restore_tag_and_lock_a_version(self) -> None:
         s3, name = self.gateway.s3, {"Bucket": "records", "Key": "plan.txt"}
