@@ -272,7 +272,9 @@ fn check_browser(visit: &Visit) -> Outcome<()> {
 }
 
 fn signed_out(visit: &Visit, realm: Realm) -> Outcome {
-    if !visit.is_get() {
+    // A download must fail, because the browser would save the sign-in page in its place.
+    let is_download = visit.fields.has("page_identity");
+    if !visit.is_get() || is_download {
         return Err(Problem::new(StatusCode::UNAUTHORIZED, "Your session has ended. Sign in again."));
     }
     let target = visit.parts.uri.path_and_query().map_or("/", |target| target.as_str());

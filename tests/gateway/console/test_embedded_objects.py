@@ -120,6 +120,13 @@ class Objects(BrowserTest):
         self.sees("Files: 2 uploaded")
         self.assertEqual(["late.txt", "lost.txt"], self.gateway.keys("resumed"))
 
+        link = self.page.get_by_label("Download lost.txt")
+        link.wait_for()
+        self.page.context.clear_cookies()
+        with self.page.expect_download() as download:
+            link.click()
+        self.assertIsNotNone(download.value.failure())
+
     def test_restore_tag_and_lock_a_version(self) -> None:
         s3, name = self.gateway.s3, {"Bucket": "records", "Key": "plan.txt"}
         s3.create_bucket(Bucket="records", ObjectLockEnabledForBucket=True)
