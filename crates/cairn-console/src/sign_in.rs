@@ -19,6 +19,7 @@ use subtle::ConstantTimeEq;
 use tokio::time::Instant;
 
 use crate::Console;
+use crate::admin::Administrator;
 use crate::reply::{Outcome, Problem, Reply};
 use crate::sessions::{self, Basis, LINK_SECONDS, NewRecord, OpenBucket, Owner, Record};
 use crate::sso::person::Person;
@@ -149,7 +150,29 @@ pub async fn sign_in(visit: &Visit, realm: Realm) -> Outcome {
         Realm::Admin if visit.fields.has("link") => by_link(visit).await?,
         Realm::Admin => by_token(visit).await?,
     };
-    open_session(visit, identity).await
+    let reply = open_session(visit, identity).await?;
+    Box::pin(end_replaced_session(visit, realm)).await;
+    Ok(reply)
+}
+
+/// Ends the session whose cookie a sign-in replaces, and revokes its temporary key. A failure is only logged, because an
+/// administrator must be able to sign in while the catalog is unavailable.
+async fn end_replaced_session(visit: &Visit, realm: Realm) {
+    let Ok(Some(earlier)) = ticket(visit, realm) else { return };
+    let Ok(services) = visit.services() else { return };
+    // A person's ticket is in both cookies, and the browser keeps using the other one.
+    if ticket(visit, realm.other()).is_ok_and(|other| other == Some(earlier)) {
+        return;
+    }
+    let found = tokio::time::timeout(STALE_AFTER, identify(visit, realm, true)).await;
+    if let Err(problem) = visit.console.sessions.remove(services, earlier).await {
+        tracing::warn!(error = %problem.message, "console: could not end the replaced session; it will expire");
+    }
+    if let Ok(Ok(Some(identity))) = found
+        && let Some(administrator) = Administrator::of(visit, &identity)
+    {
+        administrator.revoke_open_key().await;
+    }
 }
 
 /// Starts the session of an owner whom the caller has authenticated, in place of the browser's earlier one.

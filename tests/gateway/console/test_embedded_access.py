@@ -126,6 +126,14 @@ class Requests(unittest.TestCase):
         self.assertEqual(403, session.send("/", None, {"sec-fetch-site": "same-site", "sec-fetch-dest": "image"}).status)
         self.assertEqual(200, session.send("/buckets", {"name": "proven"}).status)
 
+    def test_signing_in_again_ends_the_first_session(self) -> None:
+        gateway = embedded()
+        link = {"link": gateway.admin("console")["url"].split("#")[1]}
+        for session, home, form in [(Session(gateway, ROOT), "/", ROOT), (gateway.administrator(), "/admin/", link)]:
+            self.assertEqual(200, session.send(home + "buckets").status)
+            self.assertEqual(200, session.send(home + "sign-in", form).status)
+            self.assertEqual(303, session.send(home + "buckets").status)
+
     def test_a_page_does_not_multiply_its_url(self) -> None:
         gateway, deep = embedded(), "/" * 1000
         gateway.bucket("deep", f"a{deep}b")
