@@ -3,10 +3,11 @@
 import html
 import json
 import re
+import unittest
 from typing import Any
 
 from harness import eventually
-from pages import ROOT, BrowserTest, Session, extended
+from pages import ROOT, BrowserTest, Session, embedded, extended
 from playwright.sync_api import Route, expect
 
 MIB = 1 << 20
@@ -16,6 +17,16 @@ def bulk(session: Session, bucket: str, operation: str, /, **form: str) -> str:
     """The text of a step's report."""
     reply = json.loads(session.send(f"/buckets/{bucket}/bulk/{operation}", form).text)
     return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", reply.get("html") or reply["error"])).split())
+
+
+class Names(unittest.TestCase):
+    def test_a_rename_that_makes_one_key_too_long_is_refused(self) -> None:
+        keys = ["a/short", "a/" + "x" * 1022]
+        embedded().bucket("lengths", *keys)
+        session = Session(embedded(), ROOT)
+        for form in [{}, {"apply": "on"}]:
+            self.assertIn("would have 1025 bytes", bulk(session, "lengths", "rename", folder="a/", name="ab", **form))
+        self.assertEqual(keys, embedded().keys("lengths"))
 
 
 class Moves(BrowserTest):

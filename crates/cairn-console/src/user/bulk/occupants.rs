@@ -2,7 +2,6 @@
 
 use cairn_s3_wire::client::{self, ListingPage, ListingQuery};
 use cairn_store::api::{GetObject, ObjectHead};
-use cairn_types::ObjectKey;
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
 
@@ -100,10 +99,8 @@ pub async fn compare(source: &InBucket<'_>, key: &str, destination: &InBucket<'_
     let theirs = match destination.head(new_key, None).await {
         Ok(headers) => headers,
         Err(problem) if problem.status == StatusCode::NOT_FOUND => return Occupant::None,
-        // HEAD returns 400 for an object under SSE-C. A name that is too long gets 400 too, and is not such an object.
-        Err(problem) if problem.status == StatusCode::BAD_REQUEST && new_key.len() <= ObjectKey::LENGTH_MAX => {
-            return Occupant::Other;
-        }
+        // HEAD returns 400 for an object under SSE-C.
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => return Occupant::Other,
         Err(_) => return Occupant::Unknown,
     };
     let Ok(own) = source.head(key, None).await else { return Occupant::Other };

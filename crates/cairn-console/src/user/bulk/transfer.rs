@@ -1,6 +1,7 @@
 //! Plans a copy, a move or a rename. None of them replaces an object.
 
 use cairn_policy::Action;
+use cairn_types::ObjectKey;
 use futures::{StreamExt as _, stream};
 use http::{Method, StatusCode};
 
@@ -97,6 +98,15 @@ impl<'a> Destination<'a> {
             (entry, key)
         };
         let moves: Vec<_> = step.entries().await?.into_iter().map(with_key).collect();
+        // Skipping such an object would split its folder, so the whole operation is refused.
+        if let Some((entry, key)) = moves.iter().find(|(_, key)| key.len() > ObjectKey::LENGTH_MAX) {
+            return Err(Problem::invalid(format!(
+                "The new name of \"{:.64}\" would have {} bytes with its folders, and the limit is {}. Choose a shorter one.",
+                entry.key,
+                key.len(),
+                ObjectKey::LENGTH_MAX
+            )));
+        }
         let occupants = occupants::find(step.bucket, &self.bucket, &moves).await;
         step.progress.has_unchecked_names |= occupants.iter().any(|occupant| matches!(occupant, Occupant::Unknown));
         let mut tasks = Vec::with_capacity(moves.len());
