@@ -28,6 +28,14 @@ class Names(unittest.TestCase):
             self.assertIn("would have 1025 bytes", bulk(session, "lengths", "rename", folder="a/", name="ab", **form))
         self.assertEqual(keys, embedded().keys("lengths"))
 
+    def test_a_folder_that_a_search_finds_is_selected_with_its_contents(self) -> None:
+        embedded().bucket("found", "old/file")
+        session = Session(embedded(), ROOT)
+        self.assertEqual(200, session.send("/buckets/found/folder", {"name": "old"}).status)
+        rows = json.loads(session.send("/buckets/found/search", {"search": "old"}).text)["html"]
+        self.assertEqual(["folder", "object"], re.findall(r'type="checkbox" name="(\w+)"', rows))
+        self.assertIn("2 objects (7 B) will be deleted", bulk(session, "found", "delete", folder="old/", object="old/file"))
+
 
 class Moves(BrowserTest):
     def choices(self, label: str, expected: list[str]) -> None:

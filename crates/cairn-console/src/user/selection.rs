@@ -75,6 +75,8 @@ impl Selection {
             return Err(Problem::invalid("The selection is not valid. Reload the page."));
         }
         items.sort_by(|first, second| first.key.cmp(&second.key));
+        // The results of a search can include a folder and its contents.
+        items.dedup_by(|item, earlier| earlier.is_folder && item.key.starts_with(&earlier.key));
         let is_whole = items.is_empty();
         if is_whole {
             items.push(Item { kind, key: bucket.listable(base).to_owned(), is_folder: true });
