@@ -31,7 +31,8 @@ class Names(unittest.TestCase):
     def test_a_folder_that_a_search_finds_is_selected_with_its_contents(self) -> None:
         embedded().bucket("found", "old/file")
         session = Session(embedded(), ROOT)
-        self.assertEqual(200, session.send("/buckets/found/folder", {"name": "old"}).status)
+        for name, status in [("..", 400), ("a//b", 400), ("a/./b", 400), ("/", 400), ("old", 200)]:
+            self.assertEqual(status, session.send("/buckets/found/folder", {"name": name}).status, name)
         rows = json.loads(session.send("/buckets/found/search", {"search": "old"}).text)["html"]
         self.assertEqual(["folder", "object"], re.findall(r'type="checkbox" name="(\w+)"', rows))
         self.assertIn("2 objects (7 B) will be deleted", bulk(session, "found", "delete", folder="old/", object="old/file"))

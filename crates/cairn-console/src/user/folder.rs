@@ -110,7 +110,11 @@ async fn sorted(bucket: &InBucket<'_>, query: Query<'_>, sort: &str) -> Outcome<
 }
 
 pub async fn create(bucket: &InBucket<'_>) -> Outcome {
-    let key = format!("{}{}/", bucket.fields.exact("prefix"), bucket.fields.required("name")?.trim_matches('/'));
+    let name = bucket.fields.required("name")?.trim_matches('/');
+    if name.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+        return Err(Problem::invalid("A folder's name cannot be empty, \".\" or \"..\". Enter a name such as reports/2027."));
+    }
+    let key = format!("{}{name}/", bucket.fields.exact("prefix"));
     bucket.object(Method::PUT, &key)?.header("if-none-match", Some("*")).text(String::new()).bytes().await?;
     Ok(Reply::done_at(&format!("{}?prefix={}", bucket.url(), encode(&key)), "Folder created."))
 }
