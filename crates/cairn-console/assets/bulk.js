@@ -7,7 +7,7 @@
 // data-choices        a field whose list the gateway fills, with "buckets" or "folders"
 // data-next           in the server's report of a step: how to continue
 // data-while-running  a part of that report that goes when the work is interrupted
-// formaction          in that report: the operation that undoes this one, which gets its own preview
+// formaction          in that report: the operation that undoes this one, which gets its own preview under its data-title
 
 import { escaped, fieldsOf, find, messageOf, notify, openPage, post } from "./page.js";
 
@@ -44,7 +44,7 @@ class Operation {
     this.form.onsubmit = (event) => {
       event.preventDefault();
       const undo = event.submitter?.getAttribute("formaction");
-      if (undo) this.offerUndo(undo);
+      if (undo) this.offerUndo(undo, event.submitter?.dataset.title ?? "");
       else if (!this.isWorking) this.work = this.start();
     };
     // During the work, the first attempt to close the dialog only stops it, so that the user sees the report.
@@ -104,9 +104,10 @@ class Operation {
     if (this.apply && !signal.aborted) this.apply.disabled = !changes;
   }
 
-  /** @param {string} url @returns {void} */
-  offerUndo(url) {
+  /** @param {string} url @param {string} title @returns {void} */
+  offerUndo(url, title) {
     this.url = url;
+    this.form.closest("dialog")?.querySelector("h2")?.replaceChildren(title);
     Object.assign(this.apply ?? {}, { hidden: false, textContent: "Confirm undo" });
     find("[data-close]", HTMLElement, this.form).focus();
     this.preview(0);

@@ -277,6 +277,7 @@ class BrowserTest(unittest.TestCase):
 
     def undo(self, preview: str, report: str) -> None:
         self.click("Undo")
+        expect(self.front().get_by_role("heading")).to_contain_text("Undo the")
         self.apply("Confirm undo", preview, report)
 
     def upload(self, name: str, content: bytes) -> None:
