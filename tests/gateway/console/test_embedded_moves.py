@@ -19,7 +19,7 @@ def bulk(session: Session, bucket: str, operation: str, /, **form: str) -> str:
     return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", reply.get("html") or reply["error"])).split())
 
 
-class Names(unittest.TestCase):
+class Requests(unittest.TestCase):
     def test_a_rename_that_makes_one_key_too_long_is_refused(self) -> None:
         keys = ["a/short", "a/" + "x" * 1022]
         embedded().bucket("lengths", *keys)
@@ -36,6 +36,13 @@ class Names(unittest.TestCase):
         rows = json.loads(session.send("/buckets/found/search", {"search": "old"}).text)["html"]
         self.assertEqual(["folder", "object"], re.findall(r'type="checkbox" name="(\w+)"', rows))
         self.assertIn("2 objects (7 B) will be deleted", bulk(session, "found", "delete", folder="old/", object="old/file"))
+
+    def test_an_emptied_versioned_bucket_offers_a_rewind(self) -> None:
+        embedded().versioned_bucket("vacated", "only")
+        embedded().s3.delete_object(Bucket="vacated", Key="only")
+        session = Session(embedded(), ROOT)
+        self.assertRegex(session.send("/buckets/vacated").text, r'(?s)data-open="bulk-rewind".*Only deleted objects here')
+        self.assertIn("No objects here", session.send("/buckets/vacated?prefix=other/").text)
 
 
 class Moves(BrowserTest):

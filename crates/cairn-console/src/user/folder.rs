@@ -1,7 +1,9 @@
-//! The object browser. In the order of names, a page costs one listing request, whatever the size of the folder.
+//! The object browser. In the order of names, a page costs one listing request, whatever the size of the folder. An empty
+//! folder of a versioned bucket costs a second one.
 
 use cairn_admin_api::encode;
 use cairn_policy::Action;
+use cairn_store::api::Versioning;
 use cairn_types::ObjectKey;
 use http::{Method, StatusCode};
 
@@ -72,7 +74,10 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     entries.retain(|entry| !is_folder_itself(entry));
     // A stable sort that moves the folders to the front.
     entries.sort_by_key(|entry| !entry.is_folder());
+    let is_empty = entries.is_empty() && search.is_empty() && part.is_none() && query.kind == Kind::Objects;
+    let is_emptied = is_empty && Box::pin(has_earlier_objects(bucket, folder)).await;
     Ok(values! {
+        emptied: is_emptied,
         folder: folder.to_owned(), search: part.unwrap_or(search).to_owned(), finds: part.is_some() && !is_unlisted,
         scope: bucket.user.key.scope.prefix.as_deref(), breadcrumbs: breadcrumbs(folder),
         entries, next: next.as_ref().map(Position::query), after: fields.has("after"),
@@ -86,6 +91,17 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
             restore: may_upload || bucket.offers(Action::DeleteObjectVersion, prefix),
         },
     })
+}
+
+/// Whether a folder without objects has versions or delete markers that the key may list.
+async fn has_earlier_objects(bucket: &InBucket<'_>, folder: &str) -> bool {
+    let is_versioned =
+        bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning != Versioning::Unversioned);
+    if !is_versioned || !bucket.offers(Action::ListBucketVersions, folder) {
+        return false;
+    }
+    let query = Query { kind: Kind::Versions, prefix: folder, has_folders: true };
+    query.page(bucket, None, PAGE_SIZE).await.is_ok_and(|listing| listing.entries.iter().any(|entry| entry.key != folder))
 }
 
 /// Returns the page at the offset in the field `after`.
