@@ -386,6 +386,9 @@ pub struct Repair {
     /// This gateway's current rate limit, summed over the catalog databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_bytes_per_second: Option<u64>,
+    /// Whether an administrator has paused the job `repair`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 impl Repair {

@@ -113,8 +113,11 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
     })
 }
 
-/// Says that no action is needed, unless data may be unreadable.
+/// Says that no action is needed, unless repair is paused or data may be unreadable.
 fn reassurance(status: &StoreStatus) -> &'static str {
+    if status.repair.paused {
+        return " Repair is paused: run `cairn admin job resume repair`.";
+    }
     let may_be_unreadable = match status.data_state() {
         DataState::Unreadable => true,
         DataState::Unknown => status.verdict.is_some(),
@@ -187,6 +190,15 @@ mod tests {
         let zone = Zone { has_corrupt_catalog: true, notices: vec!["reworded".to_owned()], ..voting("geneva", 1, 1) };
         let advice = step(&zone, &status(vec![zone.clone()])).unwrap();
         assert!(advice.contains("has a corrupt catalog"), "{advice}");
+    }
+
+    #[test]
+    fn a_rebuild_needs_action_while_repair_is_paused() {
+        let zone = Zone { rebuild: Some(Rebuild { copied_bytes: 1, total_bytes: 2, percent: 50 }), ..voting("geneva", 1, 1) };
+        let mut store = status(vec![zone.clone()]);
+        store.repair.paused = true;
+        let advice = step(&zone, &store).unwrap();
+        assert!(advice.ends_with("Repair is paused: run `cairn admin job resume repair`."), "{advice}");
     }
 
     #[test]

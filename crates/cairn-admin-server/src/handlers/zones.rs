@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::ListIncomplete;
 use cairn_store::Store;
-use cairn_store::jobs::repair;
+use cairn_store::jobs::{JobState, repair};
 use cairn_types::records::ZoneSet;
 use cairn_types::{Now, ZoneIndex};
 use cairn_zone::Zone as _;
@@ -404,5 +404,6 @@ fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64, wro
         seconds_left: None,
         bytes_per_second: None,
         limit_bytes_per_second: None,
+        paused: store.jobs().statuses().iter().any(|job| job.name == "repair" && job.state == JobState::Paused),
     }
 }
