@@ -56,7 +56,6 @@ pub struct Console {
     trust: trust::Trust,
     attempts: Attempts,
     traffic: admin::traffic::History,
-    repair: admin::safety::RepairTracker,
 }
 
 impl Console {
@@ -68,7 +67,6 @@ impl Console {
             trust: trust::Trust::default(),
             attempts: Attempts::default(),
             traffic: admin::traffic::History::default(),
-            repair: admin::safety::RepairTracker::default(),
         })
     }
 

@@ -136,6 +136,8 @@ class Status(BrowserTest):
         self.page.goto(gateway.admin("console")["url"])
         self.sees("0 B of 97")
         self.assertIn("Rebuilding", self.page.get_by_label("Zone gland").inner_text())
+        self.assertEqual(0, self.page.get_by_label("Repair", exact=True).get_by_role("progressbar").count())
+        self.assertNotIn("Nothing", self.page.get_by_label("Repair", exact=True).inner_text())
         gateway.admin("job", "pause", "repair")
         self.sees("Repair is paused")
         gateway.admin("job", "resume", "repair")

@@ -158,7 +158,7 @@ fn step_for_online(zone: &Zone, status: &StoreStatus) -> Option<String> {
             .to_owned()
     } else if let Some(rebuild) = zone.rebuild {
         let reassurance = reassurance(status);
-        format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{reassurance}", rebuild.percent)
+        format!("is being rebuilt from the other zones: about {}% of its data is copied.{reassurance}", rebuild.percent)
     } else if is_embedded && !zone.notices.is_empty() {
         "needs its shares of the master keys. Cairn checks them every few seconds. If this persists, check its disk.".to_owned()
     } else {

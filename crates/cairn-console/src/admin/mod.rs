@@ -10,7 +10,7 @@ mod history;
 pub mod keys;
 mod limits;
 pub mod requests;
-pub mod safety;
+mod safety;
 mod tenants;
 #[cfg(test)]
 pub mod tests;

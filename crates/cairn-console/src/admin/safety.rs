@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cairn_admin_api::{CatalogStatus, DataState, StoreStatus, Zone, endpoints};
-use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -14,8 +13,6 @@ use crate::values::{Values, values};
 /// The admin API counts under-replicated blobs up to this number.
 const COUNTED_MAX: u64 = 1000;
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this many seconds without a view of the page, an estimate starts again.
-const OBSERVATION_GAP_MAX: u64 = 300;
 
 /// The state of the store, worst first. The template has the sentences.
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -47,7 +44,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let (weak_points, placement) = weak_points.map(|found| (found.reasons, found.placement)).unzip();
     let weak_points = status.weak_points(weak_points);
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
-    let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
+    let unavailable_zones = status.zones.iter().filter(|zone| !zone.phase.is_online() || zone.chunks.is_none()).count();
     // The page shows a notice only once if all zones report it.
     let mut shared_notices = status.zones.first().map_or_default(|zone| zone.notices.clone());
     shared_notices.retain(|notice| status.zones.iter().all(|zone| zone.notices.contains(notice)));
@@ -55,9 +52,8 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         let advice = cairn_admin_client::zone_advice(zone, &status);
         values! { status: zone.clone(), healthy: zone.is_healthy(), advice }
     };
-    // Repair cannot finish while a zone is offline or data is unreadable.
-    let can_finish = online == status.zones.len() && status.data_state() != DataState::Unreadable;
-    let backlog = if can_finish { backlog(&status) } else { None };
+    let figures = status.verdict.and_then(|verdict| verdict.figures);
+    let lacking_bytes = figures.map(|figures| figures.degraded.bytes + figures.unreadable.bytes);
     Ok(values! {
         verdict: verdict(&status, &databases), zones: status.zones.iter().map(describe).collect::<Vec<_>>(),
         shared_notices, clustered: administrator.visit.services()?.first.catalog.is_shared(),
@@ -71,7 +67,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         upgrade, version: env!("CARGO_PKG_VERSION"),
         weak_points, unknown_places: placement.flatten().unwrap_or_default().unknown,
         repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
-        progress: console.repair.observe(backlog, console.now()), traffic: console.traffic.plots(), store: status, databases,
+        unavailable_zones, lacking_bytes, traffic: console.traffic.plots(), store: status, databases,
     })
 }
 
@@ -120,68 +116,6 @@ fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
     }
 }
 
-/// The work that repair has left. Any gateway can see it, whichever one runs the repair.
-#[derive(Debug, Clone, Copy)]
-struct Backlog {
-    amount: u64,
-    /// Whether `amount` is in bytes instead of blobs. When the blobs are too many to count, it is the number of bytes by which
-    /// the zones trail the fullest zone.
-    is_bytes: bool,
-}
-
-fn backlog(status: &StoreStatus) -> Option<Backlog> {
-    let repair = &status.repair;
-    if !repair.rebuilding && repair.incomplete_blobs < COUNTED_MAX {
-        let amount = repair.incomplete_blobs + repair.damage_waiting;
-        return if repair.is_at_work() { Some(Backlog { amount, is_bytes: false }) } else { None };
-    }
-    let sizes: Vec<u64> = status.zones.iter().map(|zone| Some(zone.chunks?.bytes)).collect::<Option<_>>()?;
-    let fullest = sizes.iter().max()?;
-    Some(Backlog { amount: sizes.iter().map(|size| fullest - size).sum(), is_bytes: true })
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
-struct RepairProgress {
-    done: u64,
-    total: u64,
-    seconds_left: Option<u64>,
-}
-
-/// The current repair, as the page has seen it. Times are in Unix seconds.
-struct ObservedRepair {
-    /// The largest backlog.
-    peak: Backlog,
-    peak_time: u64,
-    last_view: u64,
-}
-
-#[derive(Default)]
-pub struct RepairTracker(Mutex<Option<ObservedRepair>>);
-
-impl RepairTracker {
-    /// Records the backlog at a view of the page. It estimates the time left from how fast the backlog has shrunk since its peak.
-    /// A backlog of `None` resets the tracker.
-    fn observe(&self, backlog: Option<Backlog>, now: u64) -> Option<RepairProgress> {
-        let mut state = self.0.lock();
-        let earlier = state.take();
-        let backlog = backlog?;
-        let continues = |earlier: &ObservedRepair| {
-            earlier.peak.is_bytes == backlog.is_bytes
-                && earlier.peak.amount > backlog.amount
-                && now.abs_diff(earlier.last_view) < OBSERVATION_GAP_MAX
-        };
-        let (peak, peak_time) = match earlier {
-            Some(earlier) if continues(&earlier) => (earlier.peak, earlier.peak_time),
-            _ => (backlog, now),
-        };
-        *state = Some(ObservedRepair { peak, peak_time, last_view: now });
-        let done = peak.amount - backlog.amount;
-        let elapsed = now.saturating_sub(peak_time).max(1);
-        let left = (u128::from(backlog.amount) * u128::from(elapsed)).checked_div(done.into());
-        Some(RepairProgress { done, total: peak.amount, seconds_left: left.and_then(|left| left.try_into().ok()) })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,17 +135,5 @@ mod tests {
         assert_eq!(shown(DataState::AtRisk, None), DataState::Unknown);
         assert_eq!(shown(DataState::AtRisk, Some(cairn_admin_api::Figures::default())), DataState::AtRisk);
         assert_eq!(shown(DataState::Unreadable, None), DataState::Unreadable);
-    }
-
-    #[test]
-    fn the_estimate_follows_the_rate_at_which_the_backlog_shrinks() {
-        let tracker = RepairTracker::default();
-        let observe = |amount, is_bytes, now| tracker.observe(Some(Backlog { amount, is_bytes }), now).unwrap();
-        assert_eq!(observe(900, true, 0).seconds_left, None);
-        assert_eq!(observe(600, true, 10), RepairProgress { done: 300, total: 900, seconds_left: Some(20) });
-        assert_eq!(observe(500, false, 20).seconds_left, None, "bytes and blobs cannot be compared");
-        assert_eq!(observe(700, false, 30).total, 700);
-        assert_eq!(tracker.observe(None, 40), None);
-        assert_eq!(observe(100, false, 50).done, 0);
     }
 }
