@@ -1,4 +1,6 @@
 //! Refuses a form that was filled from a value which has changed since (R4).
+//!
+//! A missing revision counts as an outdated one, so a form that omits it cannot be saved.
 
 use md5::{Digest, Md5};
 

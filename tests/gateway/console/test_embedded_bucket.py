@@ -39,6 +39,13 @@ CHANGES = DELEGATED | {
     "replication/add": (REPLICA, "get_bucket_replication", "offsite"),
 }
 
+# The forms without a revision: each creates something, or names its whole change. Every other form needs one.
+COMMANDS = re.compile(
+    r"/sign-out|/admin/(sign-out|buckets|keys|tenants|(audit|jobs|keys|people|queues|trash)/\w+|buckets/(private|trash)"
+    r"|tenants/delete|users/(create|delete|key|enable|disable|join|leave|attach|detach))"
+    r"|.*/(open|close|access/(un)?publish|settings/(versioning|delete)|(cors|lifecycle|notification|replication)/add)"
+)
+
 
 @functools.cache
 def gateway() -> Gateway:
@@ -136,6 +143,40 @@ class Authority(unittest.TestCase):
                     self.assertEqual(200, bucket.submit(session, url, action))
                     self.assertIn(expected, bucket.setting(operation))
         gateway().wait_for_log("console:uid .*setBucketConfig.*by-administrator")
+
+    def test_every_form_refuses_an_outdated_or_missing_revision_unless_it_is_a_command(self) -> None:
+        bucket, administrator = Bucket("outdated"), gateway().administrator()
+        self.assertEqual({200}, {bucket.submit(administrator, bucket.admin_url, action) for action in CHANGES})
+        statement = {"Effect": "Deny", "Action": "s3:GetObject", "Resource": "*"}
+        fields = {"document": json.dumps({"Version": "2012-10-17", "Statement": [statement]}), "other": "new"}
+        fields["ownership"] = "BucketOwnerEnforced"
+        for kind in ["users", "groups", "policies"]:
+            body = {"document": fields["document"]} if kind == "policies" else {"inline": {"old": fields["document"]}}
+            gateway().post(f"/v1/iam/{kind}?tenant=team", {"name": "outdated", **body})
+        menu = set(re.findall(r'href="(/admin/[a-z/]+)"', administrator.send("/admin/usage").text))
+        pages = [(administrator, f"{path}?tenant=team") for path in menu | {"/admin/usage/limits", "/admin/people"}]
+        pages += [
+            (administrator, f"/admin/users/show?tenant=team&name=outdated&kind={kind}")
+            for kind in ["users", "groups", "policies"]
+        ]
+        for session, url in [(administrator, bucket.admin_url), (Session(gateway(), bucket.owner), bucket.url)]:
+            pages += [(session, f"{url}{path}?edit=0") for path in PATHS[3:]]
+        before, checked = bucket.state(), set()
+        for session, page in pages:
+            text = session.send(page).text
+            for action in map(html.unescape, re.findall(r'<form [^>]*method="post" action="([^"]*)"', text)):
+                path = action.split("?")[0]
+                if COMMANDS.fullmatch(path) or (session is not administrator and path.startswith("/admin")):
+                    continue
+                with self.subTest(action):
+                    self.assertRegex(action, r"revision=\w{32}")
+                    for revision in ["revision=" + "0" * 32, ""]:
+                        self.assertEqual(409, session.send(re.sub(r"revision=\w+", revision, action), fields).status)
+                checked.add("/".join(path.split("/")[-2:]))
+        self.assertLessEqual({"website/add", "cors/edit", "access/block", "tenants/quota", "users/add-inline"}, checked)
+        self.assertEqual(before, bucket.state())
+        taken = administrator.send("/admin/users/add-inline?tenant=team&name=outdated", fields | {"other": "old"})
+        self.assertIn("already has an inline policy", taken.text)
 
     def test_an_administrator_unpublishes_what_a_key_has_published(self) -> None:
         bucket, administrator = Bucket("published"), gateway().administrator()

@@ -133,7 +133,8 @@ class People(PersonTest):
     def test_a_store_administrator_needs_no_tenant(self) -> None:
         self.sign_on("on-call")
         self.sees("Is my data safe?")
-        self.assertEqual(200, self.send("/admin/tenants/quota?id=shop", {"buckets": "5"}).status)
+        [revision] = re.findall(r"quota\?id=shop&amp;revision=(\w+)", self.send("/admin/usage/limits?tenant=shop").text)
+        self.assertEqual(200, self.send("/admin/tenants/quota?id=shop", {"buckets": "5", "revision": revision}).status)
         self.gateway.wait_for_log('person="on-call~.*setTenantQuota')
         self.assertEqual(303, self.send("/buckets/results").status)
 

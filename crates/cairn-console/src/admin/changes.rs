@@ -4,6 +4,7 @@ use cairn_admin_api::{
     BucketRemoval, Empty, Endpoint, InTenant, KeyFilter, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota,
     RestoreBucket, Revision, SizeQuota, TenantQuota, TrashOwner, encode, endpoints as api,
 };
+use cairn_admin_server::Authority;
 use cairn_config::value::rate_in;
 
 use super::{Administrator, limits, size_with_unit};
@@ -88,7 +89,8 @@ impl Administrator<'_> {
         let bytes = fields.parsed("bytes", size_with_unit)?;
         let buckets = fields.count("buckets")?;
         let current = self.call(api::GetTenantLimits(id.clone())).await?;
-        if fields.has("revision") {
+        // The admin API refuses the changes of everyone else.
+        if self.authority == Authority::Store {
             revision::check(fields, &limits::quota_values(&current))?;
         }
         // Each quota is sent only if it differs from the current value, so an unedited field undoes no other change. Only the
@@ -102,12 +104,14 @@ impl Administrator<'_> {
         Ok(Reply::done("Quota saved."))
     }
 
-    /// Sends a form's request. A form that shows a setting's values carries their revision in the field `revision`. Such a form
-    /// is refused if the values have changed since the page was loaded.
-    pub(super) async fn submit(&self, request: impl Endpoint, confirmation: &str) -> Outcome {
-        let outcome = match self.visit.fields.typed("revision") {
-            Some(text) => self.call_if(&Revision::parse(text).ok_or_else(Problem::outdated_form)?, request).await,
-            None => self.call(request).await,
+    /// Sends a form's request. If the endpoint takes a revision, the form must carry the current one in the field `revision`.
+    pub(super) async fn submit<E: Endpoint>(&self, request: E, confirmation: &str) -> Outcome {
+        let outcome = if E::OPERATION.revision_from.is_some() {
+            // A form without a revision is sent with one that never holds, so that a missing permission is reported first.
+            let revision = Revision::parse(self.visit.fields.exact("revision"));
+            self.call_if(&revision.unwrap_or_else(|| Revision::of_document(Some("no revision"))), request).await
+        } else {
+            self.call(request).await
         };
         match outcome {
             Err(problem) if problem.is_failed_precondition() => Err(Problem::outdated_form()),

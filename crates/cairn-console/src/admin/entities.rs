@@ -8,7 +8,7 @@ use cairn_admin_client::commands::person::role;
 use cairn_admin_server::Authority;
 
 use super::Administrator;
-use crate::reply::{Outcome, Problem};
+use crate::reply::{Outcome, Problem, Reply};
 use crate::values::{Values, values};
 
 impl Administrator<'_> {
@@ -69,6 +69,16 @@ impl Administrator<'_> {
             "leave" => EntityChange { leave: vec![other()?], ..unchanged },
             "attach" => EntityChange { attach: vec![other()?], ..unchanged },
             "detach" => EntityChange { detach: vec![other()?], ..unchanged },
+            "add-inline" => {
+                let new = other()?;
+                let entity =
+                    self.call(endpoints::GetEntity(kind.clone(), name.clone(), InTenant { tenant: tenant.clone() })).await?;
+                if entity.documents.iter().any(|old| old.name.eq_ignore_ascii_case(&new)) {
+                    let message = format!("{name} already has an inline policy named {new}. Edit it, or enter another name.");
+                    return Err(Problem::invalid(message));
+                }
+                EntityChange { inline: [(new, Some(required()?))].into(), ..unchanged }
+            }
             "put-inline" => EntityChange { inline: [(other()?, Some(required()?))].into(), ..unchanged },
             "delete-inline" => EntityChange { inline: [(other()?, None)].into(), ..unchanged },
             "update" => EntityChange { document: Some(required()?), ..unchanged },
@@ -76,7 +86,12 @@ impl Administrator<'_> {
             _ => return Err(Problem::no_page()),
         };
         let request = endpoints::ChangeEntity(kind, name, InTenant { tenant }, change);
-        self.submit(request, "Saved. It takes effect within a second.").await
+        let confirmation = "Saved. It takes effect within a second.";
+        // These name their whole change, and replace nothing.
+        if matches!(action, "enable" | "disable" | "join" | "leave" | "attach" | "detach") {
+            return self.call(request).await.map(|_| Reply::done(confirmation));
+        }
+        self.submit(request, confirmation).await
     }
 
     pub(super) async fn create_user_key(&self) -> Outcome<CreatedKey> {

@@ -169,12 +169,8 @@ impl BucketPage<'_> {
         Ok(stored)
     }
 
-    /// Reads a setting, and refuses the form if the setting has changed since the form was filled. If the form has no field
-    /// `revision`, the setting is neither read nor checked.
+    /// Reads a setting, and refuses the form if the setting has changed since the form was filled.
     pub(super) async fn unchanged(&self, setting: &'static Setting) -> Outcome<Stored<'_>> {
-        if !self.visit.fields.has("revision") {
-            return self.unread(setting).await;
-        }
         let stored = self.stored(setting).await?;
         revision::check(&self.visit.fields, &stored.document()?.to_indented())?;
         Ok(stored)

@@ -36,6 +36,8 @@ pub struct Rules {
     pub template: &'static str,
     /// Whether its form has a prefix.
     has_prefix: bool,
+    /// Whether `add` only appends a rule, which loses no other change.
+    appends: bool,
     fill: fn(&Form<'_>, &mut Element) -> Outcome<()>,
 }
 
@@ -44,6 +46,7 @@ const LIFECYCLE: Rules = Rules {
     schema: documents::LIFECYCLE,
     template: "bucket/lifecycle.html",
     has_prefix: true,
+    appends: true,
     fill: rule_forms::lifecycle,
 };
 
@@ -54,6 +57,7 @@ static ALL: [Rules; 5] = [
         schema: documents::CORS,
         template: "bucket/cors.html",
         has_prefix: false,
+        appends: true,
         fill: rule_forms::cors,
     },
     Rules {
@@ -61,6 +65,7 @@ static ALL: [Rules; 5] = [
         schema: documents::WEBSITE,
         template: "bucket/website.html",
         has_prefix: false,
+        appends: false,
         fill: rule_forms::website,
     },
     Rules {
@@ -68,6 +73,7 @@ static ALL: [Rules; 5] = [
         schema: documents::NOTIFICATION,
         template: "bucket/notification.html",
         has_prefix: true,
+        appends: true,
         fill: rule_forms::notification,
     },
     Rules {
@@ -75,6 +81,7 @@ static ALL: [Rules; 5] = [
         schema: documents::REPLICATION,
         template: "bucket/replication.html",
         has_prefix: true,
+        appends: true,
         fill: rule_forms::replication,
     },
 ];
@@ -153,7 +160,7 @@ impl Rules {
         let fields = &page.visit.fields;
         let mut document = stored.document()?;
         // Only a new rule may come from an outdated page.
-        if action != "add" {
+        if action != "add" || !self.appends {
             revision::check(fields, &document.to_indented())?;
         }
         let index = fields.count("index")?.map(|index| index as usize).filter(|index| *index < document.children.len());

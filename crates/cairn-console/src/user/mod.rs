@@ -287,9 +287,6 @@ impl InBucket<'_> {
 
     /// Refuses a form that was filled from a document other than the one that `read` returns now.
     async fn check_form(&self, read: S3Request<'_>, root: &'static str) -> Outcome<()> {
-        if self.fields.typed("revision").is_none() {
-            return Ok(());
-        }
         let current = optional(read.parse(root).await)?;
         revision::check(self.fields, &current.as_ref().map_or_default(Element::to_indented))
     }
