@@ -9,6 +9,7 @@
 // data-region, data-live a part of the page can be refreshed, or is refreshed regularly
 
 import { PROOF, RequestError, confirmed, fieldsOf, find, messageOf, notify, onPage, openPage, post, refresh } from "./page.js";
+import { keepDrafts } from "./drafts.js";
 import "./bulk.js";
 import "./listing.js";
 import "./upload.js";
@@ -28,7 +29,7 @@ async function submit(form, button) {
     result?.replaceChildren();
     const reply = await post(url, fields);
     if (reply.html && result) show(form, result, reply.html);
-    else leave(reply);
+    else leave(form, reply);
   } catch (error) {
     const notice = notify(messageOf(error), "bad", result);
     if (error instanceof RequestError && error.status === 401) {
@@ -57,14 +58,17 @@ function show(form, result, html) {
   result.innerHTML = html;
   form.querySelector(":scope > .buttons > [data-close]")?.replaceChildren("Close");
   if (result.querySelector("[data-final]")) {
+    form.dataset.saved = "";
     form.replaceChildren(result);
     form.closest("dialog")?.addEventListener("close", () => location.reload());
   }
   result.querySelector("button")?.focus();
 }
 
-/** Opens the page that follows a change. @param {import("./page.js").Reply} reply @returns {void} */
-function leave(reply) {
+/** Opens the page after a change. @param {HTMLFormElement} form @param {import("./page.js").Reply} reply @returns {void} */
+function leave(form, reply) {
+  form.dataset.saved = "";
+  keepDrafts();
   let target = new URL(reply.location ?? location.href, location.href);
   if (reply.proof) {
     localStorage.setItem(PROOF, reply.proof);

@@ -35,7 +35,7 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
 );
 const ASSETS: &[(&str, &str)] = embed!("assets":
     "admin.css", "admin.js", "sso.js", "console.css", "console.js", "page.js", "listing.js", "bulk.js", "upload.js", "logo.svg",
-    "requests.js",
+    "requests.js", "drafts.js",
 );
 
 static ENVIRONMENT: LazyLock<Result<Environment<'static>, minijinja::Error>> = LazyLock::new(environment);

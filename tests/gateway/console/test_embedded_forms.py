@@ -32,6 +32,25 @@ class Forms(BrowserTest):
             self.click("Publish")
             self.sees(f"No name starts with “{typed}”")
 
+    def test_typed_text_keeps_its_revision_across_back_and_the_save_of_another_form(self) -> None:
+        def denying(name: str) -> str:
+            deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::drafted/{name}"}
+            return json.dumps({"Version": "2012-10-17", "Statement": [deny]})
+
+        self.gateway.bucket("drafted")
+        self.sign_in("/buckets/drafted/access")
+        self.fill({"Bucket policy": denying("mine")})
+        self.save("Save block", confirm=True)
+        expect(self.page.get_by_label("Bucket policy")).to_have_value(denying("mine"))
+        self.open_tab("Lifecycle")
+        self.gateway.s3.put_bucket_policy(Bucket="drafted", Policy=denying("theirs"))
+        self.page.go_back()
+        expect(self.page.get_by_label("Bucket policy")).to_have_value(denying("mine"))
+        self.click("Save policy", confirm=True)
+        self.sees("has changed since this page was loaded")
+        self.page.reload()
+        expect(self.page.get_by_label("Bucket policy")).to_have_value(denying("theirs"))
+
     def test_add_and_edit_lifecycle_rules(self) -> None:
         s3 = self.gateway.s3
         self.gateway.bucket("journal", "logs/a")
