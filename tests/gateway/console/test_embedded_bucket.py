@@ -178,6 +178,14 @@ class Authority(unittest.TestCase):
         taken = administrator.send("/admin/users/add-inline?tenant=team&name=outdated", fields | {"other": "old"})
         self.assertIn("already has an inline policy", taken.text)
 
+    def test_a_form_refuses_input_that_it_would_ignore(self) -> None:
+        bucket = Bucket("ignored")
+        session = Session(gateway(), bucket.owner)
+        page = session.send(f"{bucket.url}/settings").text
+        for action, field in [("lock", "days"), ("encryption", "kms_key"), ("logging", "target_prefix")]:
+            [url] = re.findall(rf'action="([^"]*/settings/{action}[^"]*)"', html.unescape(page))
+            self.assertIn("or clear the", session.send(url, {field: "30"}).text, action)
+
     def test_an_administrator_unpublishes_what_a_key_has_published(self) -> None:
         bucket, administrator = Bucket("published"), gateway().administrator()
         self.assertEqual(200, Session(gateway(), bucket.owner).send(f"{bucket.url}/access/publish", {"prefix": "a/"}).status)

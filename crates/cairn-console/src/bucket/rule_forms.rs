@@ -114,6 +114,11 @@ pub fn origin(typed: &str) -> Outcome<String> {
 pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
     let rule = form.rule(document, "Rule");
     form.set_selection(rule)?;
+    let markers = rule.child("Expiration").and_then(|expiration| expiration.child_text("ExpiredObjectDeleteMarker"));
+    if markers == Some("true") && form.fields.has("Days") {
+        let message = "A rule that removes delete markers cannot expire objects too. Add another rule for that.";
+        return Err(Problem::invalid(message));
+    }
     for (action, field) in [
         ("Expiration", "Days"),
         ("NoncurrentVersionExpiration", "NoncurrentDays"),
@@ -130,12 +135,13 @@ pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
 /// Sets or removes the number of days of one lifecycle action.
 fn set_days(rule: &mut Element, action: &str, field: &str, days: Option<u64>) {
     // A number of days replaces an expiration's date.
-    let replaces_expiration = days.is_some() && action == "Expiration";
+    if days.is_some() && action == "Expiration" {
+        xml::set(rule, &[action, "Date"], None::<u64>);
+    }
     // Removing the days removes the whole action. If it were left with only a number of versions to keep, it would delete all
     // other versions at once.
     let had_days = rule.child(action).is_some_and(|action| action.child(field).is_some());
-    let loses_days = had_days && days.is_none();
-    if replaces_expiration || loses_days {
+    if had_days && days.is_none() {
         rule.children.retain(|child| child.name != action);
     }
     xml::set(rule, &[action, field], days);
@@ -203,6 +209,19 @@ fn arn(start: &str, typed: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn days_never_replace_the_removal_of_delete_markers() {
+        let mut fields = Fields::default();
+        fields.add("name=old&Days=9").unwrap();
+        for (markers, is_accepted) in [("true", false), ("false", true)] {
+            let rule = node("Rule", [node("Expiration", [leaf("ExpiredObjectDeleteMarker", markers)])]);
+            let mut document = node("LifecycleConfiguration", [rule]);
+            let form = Form { fields: &fields, prefix: String::new(), index: Some(0) };
+            assert_eq!(lifecycle(&form, &mut document).is_ok(), is_accepted);
+            assert!(document.to_indented().contains("ExpiredObjectDeleteMarker"));
+        }
+    }
 
     #[test]
     fn an_origin_is_written_as_browsers_send_it() {

@@ -46,6 +46,9 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
         "encryption" => set_encryption(page).await.map(|()| Reply::done("Encryption saved.")),
         "lock" => {
             let stored = page.unchanged(&OBJECT_LOCK).await?;
+            if fields.has("days") && !fields.has("mode") {
+                return Err(Problem::invalid("The days need a default retention. Choose its mode, or clear the days."));
+            }
             let retention = fields.typed("mode").map(|mode| backend::retention_from(mode, fields.typed("days"))).transpose()?;
             stored.replace(Change::Document(backend::lock_document(retention))).await?;
             Ok(Reply::done("Object Lock saved."))
@@ -60,6 +63,9 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
 async fn set_logging(page: &BucketPage<'_>) -> Outcome<()> {
     let fields = &page.visit.fields;
     let stored = page.unchanged(&LOGGING).await?;
+    if fields.has("target_prefix") && !fields.has("target") {
+        return Err(Problem::invalid("The prefix needs a target bucket. Enter one, or clear the prefix."));
+    }
     let Some(target) = fields.typed("target") else { return stored.replace(Change::Delete).await };
     let mut document = stored.document()?;
     xml::set(&mut document, &["LoggingEnabled", "TargetBucket"], Some(target));
@@ -70,8 +76,11 @@ async fn set_logging(page: &BucketPage<'_>) -> Outcome<()> {
 async fn set_encryption(page: &BucketPage<'_>) -> Outcome<()> {
     let fields = &page.visit.fields;
     let stored = page.unchanged(&ENCRYPTION).await?;
-    let kms_key = if fields.exact("algorithm") == "aws:kms" { fields.typed("kms_key") } else { None };
+    let kms_key = fields.typed("kms_key");
     if let Some(id) = kms_key {
+        if fields.exact("algorithm") != "aws:kms" {
+            return Err(Problem::invalid("Only SSE-KMS uses a KMS key. Choose SSE-KMS, or clear the key."));
+        }
         check_kms_key(page, id).await?;
     }
     let default = fields.typed("algorithm").map(|algorithm| {
