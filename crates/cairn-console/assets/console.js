@@ -129,6 +129,12 @@ document.addEventListener("click", ({ target }) => {
   if ("copy" in data) copy(control);
 });
 
+// A preview describes the values that its form had.
+document.addEventListener("input", ({ target }) => {
+  const form = target instanceof Element && target.closest("form:has([formaction*='/preview'])");
+  if (form) form.querySelector(".result")?.replaceChildren();
+});
+
 document.addEventListener("change", ({ target }) => {
   const form = target instanceof Element && target.closest("[data-renew]")?.closest("form");
   if (form && form.querySelector(".result > *")) submit(form, null);

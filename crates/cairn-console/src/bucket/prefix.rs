@@ -85,22 +85,26 @@ async fn first(bucket: &InBucket<'_>, prefix: &str, limit: usize) -> Outcome<Opt
 /// Responds with the words of the confirmation that precedes saving a form.
 pub async fn describe(page: &BucketPage<'_>) -> Outcome {
     let prefix = chosen(page).await?;
-    let Some(key) = lister(page) else { return Ok(confirmation(&prefix, "")) };
+    let conditions = page.visit.fields.exact("conditions").trim_start_matches([',', ' ']);
+    let Some(key) = lister(page) else { return Ok(confirmation(&prefix, conditions, "")) };
     let matches = match first(key, &prefix, COUNTED_MAX).await? {
         None => "Your key cannot count the objects that match.".to_owned(),
         Some(listing) if listing.entries.is_empty() => "No object matches now.".to_owned(),
         Some(Listing { entries, next }) => {
             let counted = count(entries.len() as u64, "object matches", "objects match");
-            format!("{}{counted} now.", if next.is_some() { "More than " } else { "" })
+            let caveat = if conditions.is_empty() { "" } else { " That count ignores tags and sizes." };
+            format!("{}{counted} now.{caveat}", if next.is_some() { "More than " } else { "" })
         }
     };
-    Ok(confirmation(&prefix, &matches))
+    Ok(confirmation(&prefix, conditions, &matches))
 }
 
-fn confirmation(prefix: &str, matches: &str) -> Reply {
+/// `conditions` describes the tags and sizes that an edited rule requires too.
+fn confirmation(prefix: &str, conditions: &str, matches: &str) -> Reply {
+    let objects = if conditions.is_empty() { "all objects".to_owned() } else { format!("only the objects ({conditions})") };
     let (prefix, scope) = match prefix {
-        "" => ("*", "all objects in the bucket".to_owned()),
-        prefix => (prefix, format!("all objects whose names start with “{prefix}”")),
+        "" => ("*", format!("{objects} in the bucket")),
+        prefix => (prefix, format!("{objects} whose names start with “{prefix}”")),
     };
     Reply::Json(json!({ "prefix": prefix, "scope": scope, "matches": matches }))
 }
