@@ -186,6 +186,12 @@ class Authority(unittest.TestCase):
             [url] = re.findall(rf'action="([^"]*/settings/{action}[^"]*)"', html.unescape(page))
             self.assertIn("or clear the", session.send(url, {field: "30"}).text, action)
 
+    def test_a_new_key_of_a_suspended_tenant_is_not_said_to_work(self) -> None:
+        gateway().tenant("idle")
+        gateway().admin("tenant", "suspend", "idle")
+        created = gateway().administrator().send("/admin/keys?tenant=idle", {"buckets": "*", "access": "read"})
+        self.assertIn("does not work while the tenant idle is suspended", created.text)
+
     def test_an_administrator_unpublishes_what_a_key_has_published(self) -> None:
         bucket, administrator = Bucket("published"), gateway().administrator()
         self.assertEqual(200, Session(gateway(), bucket.owner).send(f"{bucket.url}/access/publish", {"prefix": "a/"}).status)

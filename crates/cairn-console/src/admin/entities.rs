@@ -1,13 +1,13 @@
 //! The pages of users, groups, managed policies and people.
 
 use cairn_admin_api::{
-    BucketFilter, CreatedKey, Entity, EntityChange, EntityRemoval, InTenant, NewKey, Person, PersonScope, RemovedPerson,
-    Setting as _, TenantFilter, endpoints,
+    BucketFilter, Entity, EntityChange, EntityRemoval, InTenant, NewKey, Person, PersonScope, RemovedPerson, Setting as _,
+    TenantFilter, endpoints,
 };
 use cairn_admin_client::commands::person::role;
 use cairn_admin_server::Authority;
 
-use super::Administrator;
+use super::{Administrator, keys};
 use crate::reply::{Outcome, Problem, Reply};
 use crate::values::{Values, values};
 
@@ -94,11 +94,11 @@ impl Administrator<'_> {
         self.submit(request, confirmation).await
     }
 
-    pub(super) async fn create_user_key(&self) -> Outcome<CreatedKey> {
+    pub(super) async fn create_user_key(&self) -> Outcome<impl Values> {
         let fields = &self.visit.fields;
         let user = Some(fields.required("name")?.to_owned());
         let description = fields.typed("description").map(str::to_owned);
-        self.call(endpoints::CreateKey(NewKey { tenant: self.tenant_of_form()?, user, description, ..NewKey::default() })).await
+        keys::issue(self, NewKey { tenant: self.tenant_of_form()?, user, description, ..NewKey::default() }).await
     }
 
     /// A store administrator sees the people of all tenants.

@@ -1,8 +1,6 @@
 //! Lists, creates and narrows access keys.
 
-use cairn_admin_api::{
-    Access, CreatedKey, Grant, Key, KeyFilter, KeyOwner, KeyScope, ManagedBy, NarrowKey, NewKey, Scope, endpoints,
-};
+use cairn_admin_api::{Access, Grant, Key, KeyFilter, KeyOwner, KeyScope, ManagedBy, NarrowKey, NewKey, Scope, endpoints};
 use cairn_admin_server::Authority;
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
@@ -72,7 +70,7 @@ fn row(key: Key) -> impl Values {
     }
 }
 
-pub async fn create(administrator: &Administrator<'_>) -> Outcome<CreatedKey> {
+pub async fn create(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let fields = &administrator.visit.fields;
     let tenant = fields.required("tenant")?;
     let text = |name| fields.typed(name).map(str::to_owned);
@@ -87,7 +85,19 @@ pub async fn create(administrator: &Administrator<'_>) -> Outcome<CreatedKey> {
         scope: KeyScope { prefix: text("prefix"), no_delete: fields.has("no_delete"), ..KeyScope::default() },
         ..NewKey::default()
     };
-    administrator.call(endpoints::CreateKey(key)).await
+    issue(administrator, key).await
+}
+
+/// Creates a key, and adds the state of its tenant, which decides whether the key works.
+pub(super) async fn issue(administrator: &Administrator<'_>, key: NewKey) -> Outcome<impl Values + use<>> {
+    let created = administrator.call(endpoints::CreateKey(key)).await?;
+    // The admin API would refuse a member, and log it. No failure may hide the secret.
+    let tenant_state = if administrator.administers(&created.key.tenant) {
+        administrator.call(endpoints::GetTenant(created.key.tenant.clone())).await.ok().map(|tenant| tenant.state)
+    } else {
+        None
+    };
+    Ok(values! { tenant_state, ..created })
 }
 
 pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
