@@ -192,6 +192,9 @@ class Authority(unittest.TestCase):
         created = gateway().administrator().send("/admin/keys?tenant=idle", {"buckets": "*", "access": "read"})
         self.assertIn("does not work while the tenant idle is suspended", created.text)
 
+    def test_deleting_a_root_key_says_how_to_get_another(self) -> None:
+        self.assertRegex(gateway().administrator().send("/admin/keys").text, "It is a root key.*key create.*--root")
+
     def test_an_administrator_unpublishes_what_a_key_has_published(self) -> None:
         bucket, administrator = Bucket("published"), gateway().administrator()
         self.assertEqual(200, Session(gateway(), bucket.owner).send(f"{bucket.url}/access/publish", {"prefix": "a/"}).status)

@@ -15,6 +15,8 @@ use crate::visit::Fields;
 const CHOICES_MAX: u32 = 1000;
 /// The most keys that a bucket's page shows.
 const OF_BUCKET_MAX: usize = 20;
+/// The console cannot create a root key, so this is the one place that names the command.
+const ROOT_WARNING: &str = "It is a root key. If it is the last one, only `cairn admin key create --root` can create another.";
 
 /// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to.
 pub fn resource(key: &Key) -> Option<String> {
@@ -31,7 +33,11 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     };
     let (keys, pager) = administrator.search(move || endpoints::ListKeys(filter.clone()), text).await?;
     let bucket_names = bucket_names(administrator).await;
-    administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, ..pager }).await
+    administrator
+        .with_tenants(
+            values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, root_warning: ROOT_WARNING, ..pager },
+        )
+        .await
 }
 
 /// The keys that may reach a bucket. Keys that name the bucket come first.
