@@ -195,6 +195,25 @@ class Authority(unittest.TestCase):
     def test_deleting_a_root_key_says_how_to_get_another(self) -> None:
         self.assertRegex(gateway().administrator().send("/admin/keys").text, "It is a root key.*key create.*--root")
 
+    def test_the_pages_say_what_stays_public(self) -> None:
+        bucket, administrator = Bucket("overlapping"), gateway().administrator()
+        owner = Session(gateway(), bucket.owner)
+
+        def page(tab: str) -> str:
+            return administrator.send(f"{bucket.admin_url}/{tab}").text
+
+        for prefix in ["img/", "img/sub/"]:
+            owner.send(f"{bucket.url}/access/publish", {"prefix": prefix})
+        self.assertEqual(["stop working", "stay public"], re.findall(r"this prefix will (\w+ \w+)", page("access")))
+        self.assertNotIn("makes this bucket public", page("access"))
+        bucket.submit(administrator, bucket.admin_url, "website/add")
+        self.assertIn("The index document is private", page("website"))
+        allow = DENY | {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": "arn:aws:s3:::overlapping/*"}
+        bucket.s3.put_bucket_policy(Bucket=bucket.name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+        administrator.send(f"{bucket.admin_url}/access/publish", {"prefix": "img/"})
+        self.assertIn("makes this bucket public, in addition", page("access"))
+        self.assertNotIn("The index document is private", page("website"))
+
     def test_an_administrator_unpublishes_what_a_key_has_published(self) -> None:
         bucket, administrator = Bucket("published"), gateway().administrator()
         self.assertEqual(200, Session(gateway(), bucket.owner).send(f"{bucket.url}/access/publish", {"prefix": "a/"}).status)

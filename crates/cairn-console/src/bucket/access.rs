@@ -2,12 +2,15 @@
 //!
 //! A key publishes a prefix with one statement in the policy. An administrator uses the admin API's list of public prefixes.
 
+use cairn_policy::BucketFacts;
 use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_s3_wire::xml::{leaf, node};
+use cairn_store::api::{BucketConfig, BucketConfigChange};
+use cairn_types::records::{PolicyRecord, PublicPrefixesRecord};
 use serde_json::{Value, json};
 
 use super::backend::{BLOCK, BLOCK_SWITCHES, Change, OWNERSHIP, POLICY};
-use super::{BucketPage, prefix};
+use super::{BucketPage, prefix, public};
 use crate::admin::keys;
 use crate::reply::{Outcome, Problem, Reply};
 use crate::revision;
@@ -24,6 +27,19 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
     let found = page.known(POLICY.read);
     let facts = found.map(|found| bucket_facts(found, page.inherited_block()));
     let administered = facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec();
+    let is_public_otherwise = facts.is_some_and(|facts| {
+        let config = without(facts, &published, &administered);
+        BucketFacts { config: &config, ..facts }.is_public() == Ok(true)
+    });
+    let mut prefixes = Vec::new();
+    for (is_statement, names) in [(true, &published), (false, &administered)] {
+        for name in names {
+            // A policy can make each decision costly.
+            tokio::task::yield_now().await;
+            let question = unpublishing(page, facts, name, is_statement);
+            prefixes.push(values! { name: name.clone(), is_statement, question });
+        }
+    }
     // The warnings reveal which users exist, so only a session that may change the policy gets them.
     let warnings = match page.known(POLICY.write) {
         Some(found) => services.policy_warnings(found).await?,
@@ -34,7 +50,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         None => None,
     };
     Ok(values! {
-        revision: revision::of(&text), policy: text, keys, warnings, published, administered,
+        revision: revision::of(&text), policy: text, keys, warnings, prefixes, is_public_otherwise,
         block: page.form(&BLOCK).await, ownership: page.form(&OWNERSHIP).await,
         restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
         has_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true)),
@@ -42,6 +58,45 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         base_url: found.map(|found| format!("{}/{}/", services.endpoints.url.origin(), public_name(found))),
         lacks: page.lacks(&POLICY),
     })
+}
+
+/// The bucket's configuration without these prefixes: `published` in its policy, and `administered` in the admin API's list.
+fn without(facts: BucketFacts<'_>, published: &[String], administered: &[String]) -> BucketConfig {
+    let mut config = facts.config.clone();
+    let mut prefixes = facts.public_prefixes().unwrap_or_default().to_vec();
+    prefixes.retain(|prefix| !administered.contains(prefix));
+    config.apply(BucketConfigChange::put(&PublicPrefixesRecord { prefixes }));
+    if !published.is_empty()
+        && let Ok(Some(record)) = facts.config.get::<PolicyRecord>()
+        && let Ok((mut policy, mut statements)) = parse(&record.text)
+    {
+        statements.retain(|found| published_prefix(facts.name, found).is_none_or(|prefix| !published.contains(&prefix)));
+        if statements.is_empty() {
+            config.apply(BucketConfigChange::delete::<PolicyRecord>());
+        } else {
+            policy.insert("Statement".to_owned(), statements.into());
+            let text = Value::from(policy).to_string();
+            config.apply(BucketConfigChange::put(&PolicyRecord { text, binding: record.binding.clone() }));
+        }
+    }
+    config
+}
+
+/// Says what unpublishing a prefix will do.
+fn unpublishing(page: &BucketPage<'_>, facts: Option<BucketFacts<'_>>, prefix: &str, is_statement: bool) -> &'static str {
+    const IN_PART: &str =
+        "Public links under this prefix will stop working, unless another prefix, the policy or an ACL allows them.";
+    let Some(facts) = facts else { return IN_PART };
+    let own = [prefix.to_owned()];
+    let config = if is_statement { without(facts, &own, &[]) } else { without(facts, &[], &own) };
+    let after = BucketFacts { config: &config, ..facts };
+    if public::download(page.visit, after, prefix).is_allowed() {
+        "Objects under this prefix will stay public, because another prefix or the policy allows them too."
+    } else if after.is_public() == Ok(false) && after.acls_enabled() == Ok(false) {
+        "Public links under this prefix will stop working."
+    } else {
+        IN_PART
+    }
 }
 
 pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {

@@ -7,6 +7,7 @@ mod access;
 mod backend;
 mod frame;
 mod prefix;
+mod public;
 mod rule_forms;
 mod rules;
 mod settings;

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use cairn_admin_api::{LifecycleCounts, LifecyclePreview, PreviewLifecycle, endpoints};
 use cairn_admin_server::TenantNames;
-use cairn_policy::Action;
+use cairn_policy::{Action, Decision};
+use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
 use cairn_s3::xml::schema::Schema;
@@ -18,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use super::backend::{self, Change, Setting, Stored};
 use super::rule_forms::{self, Form};
-use super::{BucketPage, prefix};
+use super::{BucketPage, prefix, public};
 use crate::reply::{Outcome, Problem, Reply};
 use crate::revision;
 use crate::user::{choices, xml};
@@ -121,12 +122,13 @@ impl Rules {
         } else {
             None
         };
+        let is_index_private = is_index_private(page, &document);
         let text = document.to_indented();
         Ok(values! {
             warnings, choices, rules, edited, settings: xml::to_value(&document), revision: revision::of(&text), document: text,
             urls: found.map(|found| endpoints.urls(&found.alias(), true)),
             needs_alias: found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
-            lacks, may_preview: may_preview(page),
+            lacks, is_index_private, may_preview: may_preview(page),
         })
     }
 
@@ -229,6 +231,13 @@ async fn check_new_values(page: &BucketPage<'_>, old: &Element, new: &Element) -
         }
     }
     Ok(())
+}
+
+/// Whether S3 denies a visitor the index document of a website's first page.
+fn is_index_private(page: &BucketPage<'_>, document: &Element) -> bool {
+    let Some(index) = document.child("IndexDocument").and_then(|index| index.child_text("Suffix")) else { return false };
+    let Some(bucket) = page.known(Action::GetBucketPolicyStatus) else { return false };
+    matches!(public::download(page.visit, bucket_facts(bucket, page.inherited_block()), index), Decision::Deny(_))
 }
 
 fn may_preview(page: &BucketPage<'_>) -> bool {
