@@ -213,6 +213,9 @@ class Authority(unittest.TestCase):
         administrator.send(f"{bucket.admin_url}/access/publish", {"prefix": "img/"})
         self.assertIn("makes this bucket public, in addition", page("access"))
         self.assertNotIn("The index document is private", page("website"))
+        self.assertRegex(page("access"), "Block Public Access is turned on.*are removed.*website configuration is deleted")
+        administrator.send("/admin/buckets/private", {"tenant": bucket.tenant, "id": bucket.name})
+        self.assertIn("would make this bucket public", page("access"))
 
     def test_an_administrator_unpublishes_what_a_key_has_published(self) -> None:
         bucket, administrator = Bucket("published"), gateway().administrator()

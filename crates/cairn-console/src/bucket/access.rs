@@ -5,7 +5,7 @@
 use cairn_policy::BucketFacts;
 use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_s3_wire::xml::{leaf, node};
-use cairn_store::api::{BucketConfig, BucketConfigChange};
+use cairn_store::api::{BucketConfig, BucketConfigChange, PublicAccessBlock};
 use cairn_types::records::{PolicyRecord, PublicPrefixesRecord};
 use serde_json::{Value, json};
 
@@ -31,6 +31,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         let config = without(facts, &published, &administered);
         BucketFacts { config: &config, ..facts }.is_public() == Ok(true)
     });
+    let unblocked = facts.map(|facts| BucketFacts { block: PublicAccessBlock::NONE, ..facts });
     let mut prefixes = Vec::new();
     for (is_statement, names) in [(true, &published), (false, &administered)] {
         for name in names {
@@ -56,6 +57,8 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         has_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true)),
         object_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
         base_url: found.map(|found| format!("{}/{}/", services.endpoints.url.origin(), public_name(found))),
+        making_private: page.admin.as_ref().map(|admin| public::making_private(&admin.stored.config)),
+        is_public_if_unblocked: unblocked.is_some_and(|facts| facts.is_public() == Ok(true)),
         lacks: page.lacks(&POLICY),
     })
 }

@@ -38,6 +38,7 @@ pub use self::keys::{KeyEnd, KeyFilter, KeyName, KeyPage};
 pub use self::limits::{TerminationOrder, termination_of};
 pub use self::new_keys::{CreatedKey, GRANTS_MAX, KeyRequest, NamedGrant, NamedScope};
 pub use self::people::{Person, RemovedPerson};
+pub use self::private::private_settings;
 pub use self::rotation::Rotation;
 pub use self::sign_ons::{SignOn, session_grants};
 pub use self::tenants::{TenantNames, find_tenant, selected_tenant};

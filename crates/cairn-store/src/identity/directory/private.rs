@@ -27,7 +27,9 @@ fn has_public_policy(config: &BucketConfig) -> bool {
     policy.is_public()
 }
 
-fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
+/// The settings that [`Directory::make_private`] commits for a bucket with this configuration.
+#[must_use]
+pub fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
     let is_policy_public = has_public_policy(config);
     let has_acls = !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
     let mut settings = Vec::new();
