@@ -74,6 +74,7 @@ class Usage(Provider):
         self.assert_traffic("--bucket 2027-01", Counter(reads=1))
         rows = list(csv.DictReader(io.StringIO(self.admin("usage --from yesterday --output CSV"))))
         self.assertEqual([(row["tenant"], row["bucket"]) for row in rows], [("acme", "data"), ("default", "'2027-01")])
+        self.assertEqual({row["complete"] for row in rows}, {"false"})
         self.assertEqual(int(rows[0]["bytes_out"]), expected["bytesOut"], "a deleted bucket keeps its history")
         self.assertRegex(self.admin("usage --from yesterday --by tenant --step hour"), r"TENANT +START +READS(.|\n)*\nacme +20")
 

@@ -145,7 +145,7 @@ fn as_csv(report: &UsageHistoryReport, by: Grouping) -> String {
     let names = if by == Grouping::Bucket { "tenant,bucket" } else { "tenant" };
     let mut header = vec![format!("{names},start,reads,writes,lists,deletes,bytes_in,bytes_out,byte_hours")];
     header.extend(CLASSES.map(|class| format!("byte_hours_{}", class.to_ascii_lowercase())));
-    header.push("tenant_id,tenant_deleted,bytes_replicated,trash_byte_hours,metadata_byte_hours".to_owned());
+    header.push("tenant_id,tenant_deleted,bytes_replicated,trash_byte_hours,metadata_byte_hours,complete".to_owned());
     let lines = report.lines().map(|(subject, used)| {
         let names = [&subject.tenant].into_iter().chain(&subject.bucket);
         let mut cells: Vec<_> = names.map(|name| csv::cell(name)).chain([used.start.clone()]).collect();
@@ -154,6 +154,7 @@ fn as_csv(report: &UsageHistoryReport, by: Grouping) -> String {
         cells.extend(CLASSES.map(|class| used.byte_hours.get(class).unwrap_or(&0).to_string()));
         cells.extend([subject.tenant_id.to_string(), subject.tenant_deleted.to_string()]);
         cells.extend([used.bytes_replicated.into(), used.trash_byte_hours, used.metadata_byte_hours].map(|n| n.to_string()));
+        cells.push(report.complete.to_string());
         csv::line(&cells)
     });
     std::iter::once(csv::line(&header)).chain(lines).collect()

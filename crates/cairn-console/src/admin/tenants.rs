@@ -64,7 +64,8 @@ pub async fn export(administrator: &Administrator<'_>) -> Outcome {
         let Some(next) = page.next else { break };
         filter = UsageFilter { from: page.from, to: Some(page.to), after: Some(next), ..filter };
     }
-    let text: String = std::iter::once(header(by_bucket)).chain(sums.iter().map(|(subject, used)| line(subject, used))).collect();
+    let lines = sums.iter().map(|(subject, used)| line(subject, used, is_complete));
+    let text: String = std::iter::once(header(by_bucket)).chain(lines).collect();
     let mut response = reply::with_type("text/csv; charset=utf-8", text);
     reply::set(&mut response, CONTENT_DISPOSITION, &format!("attachment; filename={}", file_name(from, to, is_complete)));
     Ok(Reply::Raw(response))
@@ -74,11 +75,11 @@ fn header(by_bucket: bool) -> String {
     let names = if by_bucket { "tenant,bucket" } else { "tenant" };
     let mut cells = vec![format!("{names},start,reads,writes,lists,deletes,bytes_in,bytes_out,byte_hours")];
     cells.extend(CLASSES.map(|class| format!("byte_hours_{}", class.to_ascii_lowercase())));
-    cells.push("tenant_id,tenant_deleted,bytes_replicated,trash_byte_hours,metadata_byte_hours".to_owned());
+    cells.push("tenant_id,tenant_deleted,bytes_replicated,trash_byte_hours,metadata_byte_hours,complete".to_owned());
     csv::line(&cells)
 }
 
-fn line(subject: &Subject, used: &UsagePeriod) -> String {
+fn line(subject: &Subject, used: &UsagePeriod, is_complete: bool) -> String {
     let names = [&subject.tenant].into_iter().chain(&subject.bucket);
     let mut cells: Vec<_> = names.map(|name| csv::cell(name)).chain([used.start.clone()]).collect();
     cells.extend([used.reads, used.writes, used.lists, used.deletes, used.bytes_in, used.bytes_out].map(|n| n.to_string()));
@@ -86,10 +87,11 @@ fn line(subject: &Subject, used: &UsagePeriod) -> String {
     cells.extend(CLASSES.map(|class| used.byte_hours.get(class).unwrap_or(&0).to_string()));
     cells.extend([subject.tenant_id.to_string(), subject.tenant_deleted.to_string()]);
     cells.extend([used.bytes_replicated.into(), used.trash_byte_hours, used.metadata_byte_hours].map(|n| n.to_string()));
+    cells.push(is_complete.to_string());
     csv::line(&cells)
 }
 
-/// The name says if the figures can still change, because the file has no place for a remark.
+/// The name says if the figures can still change.
 fn file_name(from: &str, to: &str, is_complete: bool) -> String {
     let period = if from == to { from.to_owned() } else { format!("{from}-to-{to}") };
     let period = period.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
