@@ -115,6 +115,8 @@ struct Statement {
     actions: u128,
     /// The first names in its `Action` that match no action. Only an `Allow` of an identity policy has any.
     unknown_actions: Box<[String]>,
+    /// Whether it is such an `Allow`, with a condition that applies to none of its actions.
+    is_idle: bool,
     principals: Selection<Principal>,
     resources: Selection<Resource>,
     own_keys: Option<OwnKeys>,

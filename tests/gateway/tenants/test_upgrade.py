@@ -53,10 +53,16 @@ class Backups(GatewayTest):
         (typed,) = (key["accessKeyId"] for key in self.keys() if key["description"] == older.TYPED_BY_TENANT)
         assert self.gateway.admin(f"key create --replaces {typed} --overlap 1d")["managedBy"] == ADMINISTRATOR
 
+        # Release 0.7.0 could not read this policy.
+        statement = {"Effect": "Allow", "Action": ["s3:GetObject", "s3:HeadObject"], "Resource": "*"}
+        (self.directory / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        assert "finalize the store's upgrade" in self.shell("cairn admin --data new policy create reading policy.json").stderr
+
         expected = self.issuers() | {older.TYPED_BY_ADMINISTRATOR: ADMINISTRATOR}
         for _ in range(2):
             assert self.gateway.admin("upgrade finalize-format --apply")["finalized"]
             assert self.issuers() == expected
+        self.admin("policy create reading policy.json")
         (self.directory / "bucket.yaml").write_text(json.dumps(bucket(namespace="shop", users={"other": {}})))
         self.admin(APPLY)
         assert expected.keys() - self.issuers().keys() == {older.OF_MANIFEST}

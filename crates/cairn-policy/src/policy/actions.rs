@@ -86,8 +86,9 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool, accepts_unknown: bool) 
         }
         let bits = CHECKED_NAMES.matching(text);
         parsed.set |= bits;
-        parsed.names_unchecked |= bits == 0;
-        if bits == 0 && !is_unchecked(text) {
+        if bits == 0 && is_unchecked(text) {
+            parsed.names_unchecked = true;
+        } else if bits == 0 {
             if !accepts_unknown {
                 return Err(describe_unknown(text));
             }

@@ -128,6 +128,7 @@ fn statement(
             effect,
             actions,
             unknown_actions,
+            is_idle: false,
             principals,
             resources,
             own_keys,
@@ -154,7 +155,8 @@ fn statement(
         && conditions.iter().any(|condition| condition.needs_value() && condition.check_applies_to(actions).is_err());
     let actions = if is_idle { 0 } else { actions };
 
-    let statement = Statement { sid, effect, actions, unknown_actions, principals, resources, own_keys, conditions, holders };
+    let statement =
+        Statement { sid, effect, actions, unknown_actions, is_idle, principals, resources, own_keys, conditions, holders };
     check_can_apply(&statement, bucket)?;
     Ok(statement)
 }

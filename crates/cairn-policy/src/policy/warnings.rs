@@ -31,6 +31,11 @@ impl Policy {
         warnings
     }
 
+    /// Whether it has an unknown action, or a condition that cannot apply. Release 0.7.0 cannot read such a policy.
+    pub fn has_harmless_mistake(&self) -> bool {
+        self.statements.iter().any(|statement| statement.is_idle || !statement.unknown_actions.is_empty())
+    }
+
     /// Returns a warning if the policy tests the client's address, for a gateway that sees only its proxies.
     pub fn source_ip_warning(&self) -> Option<String> {
         let tests = |statement: &Statement| statement.conditions.iter().any(Condition::tests_source_ip);
@@ -138,7 +143,7 @@ impl Statement {
             )
         } else if self.own_keys.is_some() {
             Some("actions on a user's own keys need the resource arn:aws:iam::*:user/${aws:username}")
-        } else if self.conditions.iter().any(|condition| condition.check_applies_to(self.actions).is_err()) {
+        } else if self.is_idle {
             Some("its condition applies to none of its actions")
         } else {
             Some("Cairn checks none of its actions")

@@ -1,8 +1,8 @@
 //! The changes that a user, a group or a managed policy can get, and its limits.
 
 use cairn_policy::{Policy, PolicyKind};
-use cairn_types::WallTime;
 use cairn_types::records::{EntityKind, EntityRecord, PolicyDocument, Tags};
+use cairn_types::{StoreFormat, WallTime};
 
 use super::administration::{AdministrationError, AdministrationResult};
 use super::entities::{Entities, Refusal};
@@ -59,6 +59,9 @@ impl Entities<'_> {
         }
         let mut new_bytes = 0;
         for edit in edits {
+            if let Edit::PutInline(_, text) | Edit::AddVersion(text, _) | Edit::Update(text) = edit {
+                self.check_all_gateways_read(text).await?;
+            }
             match edit {
                 Edit::Link(kind, name) => self.link(record, *kind, name).await?,
                 Edit::Unlink(kind, name) => self.unlink(record, *kind, name).await?,
@@ -72,6 +75,18 @@ impl Entities<'_> {
             if new_bytes > DOCUMENT_BYTES_MAX {
                 return Err(exceeds(record.kind, DOCUMENT_BYTES_MAX, POLICY_TEXT));
             }
+        }
+        Ok(())
+    }
+
+    /// Refuses a policy that would lock its users out of a gateway of 0.7.0 (U1).
+    async fn check_all_gateways_read(&self, text: &str) -> AdministrationResult<()> {
+        if self.store.format_status().await?.format < StoreFormat::V6
+            && let Ok(policy) = Policy::parse(text, PolicyKind::Identity)
+            && policy.has_harmless_mistake()
+        {
+            let warnings = policy.statement_warnings().join(" ");
+            return Err(Refusal::MalformedPolicy.because(format!("{warnings} Correct that, or finalize the store's upgrade.")));
         }
         Ok(())
     }
