@@ -46,9 +46,16 @@ fn move_aside(directory: &Path, strays: &[DirEntry]) -> io::Result<()> {
     let target = create_unused(directory)?;
     for stray in strays {
         let path = stray.path();
-        fs::rename(&path, target.join(stray.file_name()))?;
-        tracing::warn!(from = %path.display(), to = %target.display(), "moved another program's file out of the catalog");
+        let (from, to) = (path.display(), target.display());
+        match fs::rename(&path, target.join(stray.file_name())) {
+            Ok(()) => tracing::warn!(%from, %to, "moved another program's file out of the catalog"),
+            Err(error) => {
+                tracing::warn!(%from, %error, "cannot move another program's file out of the catalog; hide or remove it")
+            }
+        }
     }
+    // This removes only an empty directory.
+    let _ = fs::remove_dir(&target);
     Ok(())
 }
 
