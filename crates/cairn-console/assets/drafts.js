@@ -7,6 +7,9 @@ import { onPage } from "./page.js";
 /** @typedef {HTMLInputElement | HTMLSelectElement | HTMLTextAreaElement} Control */
 /** @typedef {{action: string, shown: string[], typed: string[]}} Draft */
 
+/** @type {WeakMap<HTMLFormElement, string[]>} For a form that keeps an earlier revision, the values that it showed then. */
+const shownEarlier = new WeakMap();
+
 /** @returns {HTMLFormElement[]} */
 function forms() {
   return [...document.forms].filter((form) => form.matches("[action*='revision='], .setting form"));
@@ -50,7 +53,11 @@ function storageKey() {
 export function keepDrafts() {
   const drafts = forms()
     .filter((form) => !form.matches("dialog form, [data-saved]"))
-    .map((form) => ({ action: form.action, shown: controlsOf(form).map(shownIn), typed: controlsOf(form).map(typedIn) }))
+    .map((form) => ({
+      action: form.action,
+      shown: shownEarlier.get(form) ?? controlsOf(form).map(shownIn),
+      typed: controlsOf(form).map(typedIn),
+    }))
     .filter(({ shown, typed }) => !areEqual(shown, typed));
   const followsSave = document.querySelector("form[data-saved]") !== null;
   if (drafts.length > 0) sessionStorage.setItem(storageKey(), JSON.stringify({ drafts, followsSave }));
@@ -63,7 +70,10 @@ function restore({ action, shown, typed }, followsSave) {
   const controls = form ? controlsOf(form) : [];
   if (!form || controls.length !== typed.length) return;
   // Two forms can share a revision. Saving one does not outdate the other, if that one still shows the same values.
-  if (!followsSave || !areEqual(shown, controls.map(shownIn))) form.action = action;
+  if (!followsSave || !areEqual(shown, controls.map(shownIn))) {
+    form.action = action;
+    shownEarlier.set(form, shown);
+  }
   for (const [index, control] of controls.entries()) {
     if (control instanceof HTMLInputElement && control.type === "checkbox") control.checked = typed[index] === "true";
     else control.value = typed[index] ?? "";

@@ -46,6 +46,8 @@ class Forms(BrowserTest):
         self.gateway.s3.put_bucket_policy(Bucket="drafted", Policy=denying("theirs"))
         self.page.go_back()
         expect(self.page.get_by_label("Bucket policy")).to_have_value(denying("mine"))
+        self.save("Save block", confirm=True)
+        expect(self.page.get_by_label("Bucket policy")).to_have_value(denying("mine"))
         self.click("Save policy", confirm=True)
         self.sees("has changed since this page was loaded")
         self.page.reload()

@@ -30,6 +30,7 @@ from gateway.tenants.workloads import (
     console_actions,
     default_retention,
     in_days,
+    revision,
     replication,
     routed,
     s3_operations,
@@ -403,6 +404,7 @@ class Retention(Store):
                     response = scene.send(routed(name, call))
                     self.assertEqual((response.status, b"<Code>InvalidRequest<" in response.body), (status, status == 400))
             fields = {"key": key, "mode": "COMPLIANCE", "date": in_days(days)[:10], "days": days}
+            fields["revision"] = revision(scene, "settings", "lock")
             for action in ["object/retention", "settings/lock"]:
                 with self.subTest(action, days=days):
                     self.assertEqual(self.acme.console.send("POST", f"/buckets/locked/{action}", fields).status, status)

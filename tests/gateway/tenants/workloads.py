@@ -382,10 +382,21 @@ def shown(**fields: Any) -> Action:
     return Action(fields, queries=1)
 
 
-def revision(scene: Scene, page: str) -> str:
+def revision(scene: Scene, page: str, form: str = "", **query: str) -> str:
     """Opens the page. Its cost is part of the action's."""
-    html = scene.customer.console.send("GET", f"/buckets/{scene.bucket}/{page}", {}).body.decode()
-    return re.search(r"revision=(\w+)", html)[1]
+    html = scene.customer.console.send("GET", f"/buckets/{scene.bucket}/{page}", query).body.decode()
+    return re.search(rf'{form}\?[^"]*?revision=(\w+)', html)[1]
+
+
+def saved(scene: Scene, path: str, **fields: Any) -> Action:
+    """Saves the form of a setting."""
+    return Action(fields | {"revision": revision(scene, *path.split("/"))}, writes=1)
+
+
+def tagged(scene: Scene) -> Action:
+    key, tags = scene.put(headers={}), scene.tags(2)
+    fields = {"key": key, "tag": list(tags), "value": [*tags.values()]}
+    return Action(fields | {"revision": revision(scene, "object", "tags", key=key)}, writes=1)
 
 
 FORMS: dict[str, Callable[[Scene], dict[str, Any]]] = {
@@ -399,7 +410,7 @@ FORMS: dict[str, Callable[[Scene], dict[str, Any]]] = {
 
 def rule(page: str, edit: str, is_preview: bool = False) -> Callable[[Scene], Action]:
     def workload(scene: Scene) -> Action:
-        fields = FORMS[page](having(scene, page)) | ({} if edit == "add" else {"revision": revision(scene, page)})
+        fields = FORMS[page](having(scene, page)) | ({} if edit == "add" and page != "website" else {"revision": revision(scene, page)})
         # The first child of a replication configuration is its role, and the second of a website is its error document.
         fields |= {"index": int(page in ["replication", "website"])} if edit in ["edit", "remove"] else {}
         fields |= {"document": DOCUMENTS[page](scene)} if edit == "replace" else {}
@@ -450,9 +461,7 @@ CONSOLE_ADDING: dict[str, Callable[[Scene], Action]] = {
     "POST upload part": lambda s: Action({"key": (key := s.name()), "upload": s.start(key), "part": 1}, writes=1, data=s.data()),
     "POST upload/start": lambda s: Action({"key": s.name()}, writes=1),
     "POST folder": lambda s: Action({"name": s.name()}, writes=1),
-    "POST object/tags": lambda s: Action(
-        {"key": s.put(headers={}), "tag": list(tags := s.tags(2)), "value": [*tags.values()]}, 1
-    ),
+    "POST object/tags": tagged,
     "POST object/restore": lambda s: Action(old_version(s), writes=1),
     "POST bulk/copy": lambda s: bulk(s, 2, bucket=s.bucket, destination="b/"),
     "POST bulk/move": lambda s: bulk(s, 2, 2, bucket=s.bucket, destination="b/"),
@@ -494,13 +503,13 @@ CONSOLE: dict[str, Callable[[Scene], Action]] = {
     "POST object/retention": lambda s: Action({"key": s.locked().put(), "mode": "GOVERNANCE", "date": in_days(2)[:10]}, writes=1),
     "POST object/hold": lambda s: Action({"key": s.locked().put(), "status": "ON"}, writes=1),
     "POST settings/versioning": lambda s: Action({"status": "Enabled"}, writes=1),
-    "POST settings/encryption": lambda s: Action({"algorithm": "AES256"}, writes=1),
-    "POST settings/lock": lambda s: s.locked() and Action({"mode": "GOVERNANCE", "days": 1}, writes=1),
+    "POST settings/encryption": lambda s: saved(s, "settings/encryption", algorithm="AES256"),
+    "POST settings/lock": lambda s: saved(s.locked(), "settings/lock", mode="GOVERNANCE", days=1),
     "POST settings/delete": lambda s: Action(deletes=1),
-    "POST settings/logging": lambda s: Action(writes=1),
-    "POST access/ownership": lambda s: Action({"ownership": "ObjectWriter"}, writes=1),
-    "POST access/block": lambda s: Action({"BlockPublicAcls": "on"}, writes=1),
+    "POST settings/logging": lambda s: saved(s, "settings/logging"),
+    "POST access/ownership": lambda s: saved(s, "access/ownership", ownership="ObjectWriter"),
+    "POST access/block": lambda s: saved(s, "access/block", BlockPublicAcls="on"),
     "POST access/publish": lambda s: Action({"prefix": "a/"}, writes=1),
     "POST access/unpublish": lambda s: having(s, "policy") and Action({"prefix": "a/"}, deletes=1),
-    "POST access/policy": lambda s: Action({"revision": revision(s.create(), "access"), "document": policy(s)}, writes=1),
+    "POST access/policy": lambda s: saved(s.create(), "access/policy", document=policy(s)),
 }
