@@ -613,8 +613,8 @@ spec:
               rule: "!has(self.retention) || !has(self.locking) || !self.locking || (has(self.lockingDefaultRetention) && !self.lockingDefaultRetention)"
             - message: "replication requires versioning: omit versioning or set it to true"
               rule: "!has(self.replication) || !has(self.versioning) || self.versioning"
-            - message: "publicRead publishes the whole bucket: set either publicRead or public"
-              rule: "!has(self.publicRead) || !self.publicRead || !has(self.public)"
+            - message: "publicRead decides for the whole bucket: set either publicRead or public"
+              rule: "!has(self.publicRead) || !has(self.public)"
             - message: "defaultUser: false requires at least one entry in users"
               rule: "!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)"
             - message: >-

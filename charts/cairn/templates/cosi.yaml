@@ -8,6 +8,9 @@
 {{- $provider := "" -}}
 {{- if hasSuffix ".seaweedfs.objectstorage.k8s.io" $cosi.driverName -}}
   {{- $provider = trimSuffix ".seaweedfs.objectstorage.k8s.io" $cosi.driverName -}}
+  {{- if ne $cosi.className $provider -}}
+    {{- fail (printf "cosi.className: with this driverName, Cozystack asks for the classes %s. Set it to that name" $provider) -}}
+  {{- end -}}
   {{- range (lookup "apps/v1" "Deployment" $provider "").items -}}
     {{- $isDriver := eq (dig "metadata" "labels" "app.kubernetes.io/component" "" .) "objectstorage-provisioner" -}}
     {{- if and $isDriver (or .spec.replicas (dig "status" "replicas" 0 .)) -}}

@@ -178,8 +178,8 @@ impl Resource for Bucket {
         .message("locking has a fixed retention: set either locking or retention"),
     validation = Rule::new("!has(self.replication) || !has(self.versioning) || self.versioning")
         .message("replication requires versioning: omit versioning or set it to true"),
-    validation = Rule::new("!has(self.publicRead) || !self.publicRead || !has(self.public)")
-        .message("publicRead publishes the whole bucket: set either publicRead or public"),
+    validation = Rule::new("!has(self.publicRead) || !has(self.public)")
+        .message("publicRead decides for the whole bucket: set either publicRead or public"),
     // The operator needs a key to probe the bucket, and to recognize a bucket that an earlier resource left behind.
     validation = Rule::new("!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)")
         .message("defaultUser: false requires at least one entry in users")

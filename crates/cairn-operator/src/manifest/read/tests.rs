@@ -73,6 +73,7 @@ fn an_error_has_its_line_and_its_cause() {
         ("spec: {locking: true, versioning: false}\n", "locking requires versioning"),
         ("spec: {defaultUser: false}\n", "requires at least one entry in users"),
         ("spec:\n  serviceAccounts: [{name: web}]\n", "b.yaml:6: spec.serviceAccounts: needs Kubernetes"),
+        ("spec: {publicRead: false, public: {prefixes: [img/]}}\n", "set either publicRead or public"),
         ("spec: {publicRead: true, public: {prefixes: [img/]}}\n", "set either publicRead or public"),
         ("spec:\n  users:\n    a..b: {}\n", "invalid user name"),
         ("spec:\nversioning: true\n", "b.yaml:6: versioning: belongs into spec"),
