@@ -50,7 +50,7 @@ fn move_aside(directory: &Path, strays: &[DirEntry]) -> io::Result<()> {
         match fs::rename(&path, target.join(stray.file_name())) {
             Ok(()) => tracing::warn!(%from, %to, "moved another program's file out of the catalog"),
             Err(error) => {
-                tracing::warn!(%from, %error, "cannot move another program's file out of the catalog; hide or remove it")
+                tracing::warn!(%from, %error, "cannot move another program's file out of the catalog; hide or remove it");
             }
         }
     }
