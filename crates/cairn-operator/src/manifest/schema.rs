@@ -84,7 +84,7 @@ fn holds(expression: &str, value: &Value) -> Option<bool> {
         ("!has(self.retention) || !has(self.versioning)", !has("retention") || !is_suspended),
         ("!has(self.retention) || !has(self.locking)", !has("retention") || !has_fixed_retention),
         ("!has(self.replication) || !has(self.versioning)", !has("replication") || !is_suspended),
-        ("!has(self.publicRead)", value["publicRead"] != true || !has("public")),
+        ("!has(self.publicRead)", !has("publicRead") || !has("public")),
         ("!has(self.defaultUser)", value["defaultUser"] != false || has_users),
         // The nulls are removed by now, and the reader has reported them.
         (blanks::RULE_START, true),
