@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from rendering import CHART, REPOSITORY, containers, render
+from rendering import CHART, REPOSITORY, RefusedError, containers, render
 
 pytestmark = pytest.mark.extended
 
@@ -24,9 +24,16 @@ def test_released_values_render(tmp_path: Path, archive: Path, defaults: str) ->
         shutil.copy(released / "values.yaml", chart)
     examples = list(released.glob("ci/*.yaml"))
     assert examples
+    if (archive.stem, defaults) == ("chart-0.1.0", "reused"):
+        # The changelog has the step for these values, and for the name that the loop replaces.
+        with pytest.raises(RefusedError, match="authoritySecret"):
+            render(f"--values={examples[0]}", "--is-upgrade", chart=chart)
+        return
     for file in examples:
+        renamed = tmp_path / file.name
+        renamed.write_text(file.read_text().replace("authoritySecret", "caSecret"))
         registry = yaml.safe_load(file.read_text()).get("image", {}).get("registry", "docker.io")
-        after = render(f"--values={file}", "--is-upgrade", chart=chart)
+        after = render(f"--values={renamed}", "--is-upgrade", chart=chart)
         # Charts up to 0.7.0 take seconds to generate a certificate.
         for key, before in render(f"--values={file}", "--set=admin.tlsSecret=admin", chart=released).items():
             if before["kind"] not in ("Deployment", "StatefulSet"):
