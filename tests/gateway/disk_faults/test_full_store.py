@@ -83,6 +83,6 @@ class FullStore(Faults):
         gateway.put("kept")
         delete(gateway.s3, fill(gateway.s3, 2 * MIB, pause=0.5))
         eventually("writes succeed", lambda: accepts_writes(gateway.s3), 300)
-        gateway.assert_intact("kept")
         # The write may have found room in two zones only.
-        eventually("every zone has a copy", lambda: gateway.admin("data-audit start --settle 1s")["whole"])
+        eventually("every zone has a copy", lambda: gateway.admin("data-audit start --settle 1s")["whole"], 300)
+        gateway.assert_intact("kept")

@@ -410,7 +410,8 @@ FORMS: dict[str, Callable[[Scene], dict[str, Any]]] = {
 
 def rule(page: str, edit: str, is_preview: bool = False) -> Callable[[Scene], Action]:
     def workload(scene: Scene) -> Action:
-        fields = FORMS[page](having(scene, page)) | ({} if edit == "add" and page != "website" else {"revision": revision(scene, page)})
+        appends = edit == "add" and page != "website"
+        fields = FORMS[page](having(scene, page)) | ({} if appends else {"revision": revision(scene, page)})
         # The first child of a replication configuration is its role, and the second of a website is its error document.
         fields |= {"index": int(page in ["replication", "website"])} if edit in ["edit", "remove"] else {}
         fields |= {"document": DOCUMENTS[page](scene)} if edit == "replace" else {}

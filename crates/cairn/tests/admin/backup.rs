@@ -385,9 +385,8 @@ async fn wrong_directories_and_wrong_keys_are_refused() {
     for body in [r#"{"directory":"relative"}"#, &format!(r#"{{"directory":"{}","holdSeconds":0}}"#, target.display())] {
         assert_eq!(service.post("/v1/backup", body).0, 400, "{body}");
     }
-    for line in
-        ["create s3://bucket", "create s3:/bucket", "create https://s3.invalid/bucket", "create a --s3 https://s3.invalid"]
-    {
+    scratch.assert_fails(&data, "create s3://bucket", &["Add --s3 URL"]);
+    for line in ["create s3:/bucket", "create https://s3.invalid/bucket", "create a --s3 https://s3.invalid"] {
         scratch.assert_fails(&data, line, &["write s3://BUCKET/PREFIX"]);
     }
 
