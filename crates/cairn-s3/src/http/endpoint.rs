@@ -98,7 +98,7 @@ impl Shared {
         })
     }
 
-    /// Like [`Self::resolve_bucket`], for an anonymous client. The name of a COSI claim's bucket can lead to any tenant (ADR 129).
+    /// Like [`Self::resolve_bucket`], for an anonymous client. A COSI claim's bucket can be in any tenant (ADR 129).
     pub(crate) async fn resolve_public_bucket(&self, name: &str) -> S3Result<Option<Arc<Bucket>>> {
         // Such a name ends with a UID. One with a dot could be a custom domain.
         const UID_LENGTH: usize = 36;
