@@ -311,7 +311,7 @@ class Manifests(Changing):
         for name, content, expected in [
             ("cairn.toml", b'data = "d"\n[s3]\nlisen = "a"\n', "cairn.toml.*3.*Did you mean listen"),
             ("cairn.toml", b'[s3]\ntls_cert = "a.pem"\n', "cairn.toml: s3.tls_cert is set without"),
-            ("a.yaml", text.replace("exposeHeaders", "exposedHeaders").encode(), "a.yaml:21: .*Did you mean exposeHeaders"),
+            ("a.yaml", text.replace("exposeHeaders", "exposedHeaders").encode(), "a.yaml:25: .*Did you mean exposeHeaders"),
             ("a.yaml", b"# nothing\n", "there is no Bucket"),
         ]:
             result = check(name, content)

@@ -390,11 +390,12 @@ def revision(scene: Scene, page: str, form: str = "", **query: str) -> str:
 
 def saved(scene: Scene, path: str, **fields: Any) -> Action:
     """Saves the form of a setting."""
-    return Action(fields | {"revision": revision(scene, *path.split("/"))}, writes=1)
+    return Action(fields | {"revision": revision(scene.create(), *path.split("/"))}, writes=1)
 
 
 def tagged(scene: Scene) -> Action:
-    key, tags = scene.put(headers={}), scene.tags(2)
+    """The object is empty, because its page would bill a preview."""
+    key, tags = scene.put(data=b"", headers={}), scene.tags(2)
     fields = {"key": key, "tag": list(tags), "value": [*tags.values()]}
     return Action(fields | {"revision": revision(scene, "object", "tags", key=key)}, writes=1)
 
@@ -512,5 +513,5 @@ CONSOLE: dict[str, Callable[[Scene], Action]] = {
     "POST access/block": lambda s: saved(s, "access/block", BlockPublicAcls="on"),
     "POST access/publish": lambda s: Action({"prefix": "a/"}, writes=1),
     "POST access/unpublish": lambda s: having(s, "policy") and Action({"prefix": "a/"}, deletes=1),
-    "POST access/policy": lambda s: saved(s.create(), "access/policy", document=policy(s)),
+    "POST access/policy": lambda s: saved(s, "access/policy", document=policy(s)),
 }
