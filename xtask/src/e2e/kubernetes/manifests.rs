@@ -67,7 +67,7 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
     ("cosi", "Deployment", "/metadata/name", "check-cairn-cosi"),
     ("trial", "Service", "/spec/trafficDistribution", "PreferClose"),
     ("trial", "Role", "/rules/1/resourceNames/0", "check-cairn-catalog-failover"),
-    ("trial", "Role", "/rules/5/resources/0", "pods"),
+    ("trial", "Role", "/rules/7/resources/0", "pods"),
     ("trial", "Role", "/rules/0/resourceNames/0", "check-cairn-catalog"),
     ("trial", "Service", "/spec/selector/cnpg.io~1cluster", "check-cairn-catalog"),
     ("trial", "Cluster", "/spec/certificates/serverAltDNSNames/0", "check-cairn-catalog-instances"),
@@ -349,7 +349,8 @@ fn repair_permissions(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Resul
         ("clusters.cloudNativePG.repairStandbys=true,operator.watchNamespaces={kube-public}", true),
     ] {
         let manifests = Manifests::of_example(fixture, suite, "trial", settings)?;
-        let rules = manifests.get("Role", "-operator")?["rules"].to_string();
+        let rules = manifests.get("Role", "-operator")?["rules"].as_array().context("the rules")?;
+        let rules: String = rules.iter().map(Value::to_string).filter(|rule| rule.contains("\"pods")).collect();
         ensure!(rules.contains("pods") && rules.contains("patch") == is_granted, "with {settings:?}: {rules}");
     }
     Ok(())
