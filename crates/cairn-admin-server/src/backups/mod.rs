@@ -215,7 +215,7 @@ async fn start(admin: &Arc<Admin>, plan: Plan, trigger: Trigger) -> ApiResult<ap
     let prepared = match plan.prepare(services, &environment, matches!(trigger, Trigger::Automatic { is_first: false, .. })).await
     {
         Err(error) if matches!(trigger, Trigger::Administrator) => return Err(error),
-        // Nobody would see the error, so it becomes the outcome of a run.
+        // No client waits for this error, so it is recorded as a failed run.
         prepared => prepared.map_err(|error| error.message),
     };
     let (medium, options) = if let Ok(prepared) = &prepared {

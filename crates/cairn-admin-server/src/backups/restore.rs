@@ -25,7 +25,7 @@ use super::{on_own_thread, plan_of, views};
 use crate::lookup::{check_names_are_known, parse_new_name};
 use crate::{Admin, ApiError, ApiResult, Services};
 
-/// A restore stops once nobody has asked for its state for this long, as after Ctrl-C.
+/// A restore stops if no client polls its state for this long, as after Ctrl-C.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// One restore or preview.
