@@ -10,7 +10,7 @@ use cairn_zone::{Placed, ZoneError};
 use futures::future::join_all;
 
 use super::copy::{self, CopyError};
-use super::shard_read::complete;
+use super::shard_read::{complete, run_coding};
 use crate::catalog_port::{Blob, BlobContent, ChunkRecord, Layout, Replica};
 use crate::replicator::Replicator;
 
@@ -166,7 +166,10 @@ impl Replicator {
         let slots = target.content.layout.slots(chunk);
         let first = slots.first().and_then(|(ordinal, _)| target.chunk(*ordinal)).ok_or("the blob has no such chunk")?;
         let shape = target.shape(first).map_err(|error| error.to_string())?;
-        let contents = contents_of(target.content.layout, &data).ok_or("the parity does not give the data back")?;
+        let layout = target.content.layout;
+        let coded_bytes = if layout == Layout::ErasureCoded { data.iter().map(Bytes::len).sum() } else { 0 };
+        let contents = run_coding(coded_bytes, move || contents_of(layout, &data)).await.ok_or("the gateway is stopping")?;
+        let contents = contents.ok_or("the parity does not give the data back")?;
         let blob = &*target;
         let slots = &slots;
         let contents = &contents;

@@ -13,6 +13,7 @@ use cairn_types::ZoneIndex;
 use cairn_types::frame::{FrameError, Span};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::copy::{CopyError, read_span};
 use super::read::{ReadError, rank};
@@ -20,6 +21,9 @@ use super::read_plan;
 use crate::catalog_port::{Blob, Layout, Replica};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
+
+/// The most bytes of shards that an async worker computes itself.
+const INLINE_CODING_MAX: usize = 256 << 10;
 
 /// A shard that the blob's record references.
 #[derive(Clone, Copy)]
@@ -235,8 +239,22 @@ impl<'a> ShardRead<'a> {
         for source in ZoneIndex::ALL.into_iter().filter_map(|zone| overdue.iter().find(|source| source.zone == zone)) {
             zones.copy_overtaken(source.zone, source.replica);
         }
-        complete(known, wanted, (range.end - range.start) as usize).ok_or(ReadError::Lost(self.chunk))
+        let length = (range.end - range.start) as usize;
+        let decoded_bytes = length * wanted.iter().filter(|index| known[**index].is_none()).count();
+        let wanted = wanted.to_vec();
+        let shards = run_coding(decoded_bytes, move || complete(known, &wanted, length)).await;
+        shards.ok_or(ReadError::Unavailable)?.ok_or(ReadError::Lost(self.chunk))
     }
+}
+
+/// Runs work that computes this many bytes of shards. A whole chunk takes milliseconds, which would delay every other request of
+/// an async worker, so long work gets a blocking thread. Returns `None` if the runtime shuts down.
+pub(super) async fn run_coding<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    // A simulation has one thread, and a second would make it irreproducible.
+    if bytes <= INLINE_CODING_MAX || Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Some(work());
+    }
+    cairn_jobs::resume_panic(tokio::task::spawn_blocking(work).await)
 }
 
 /// Returns the `wanted` shards, and computes those that are not known.
@@ -248,4 +266,16 @@ pub(crate) fn complete(mut known: [Option<Vec<Bytes>>; SHARDS], wanted: &[usize]
         }
     }
     wanted.iter().map(|index| known[*index].take()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_long_coding_leaves_its_thread() {
+        let thread = || std::thread::current().id();
+        assert_eq!(run_coding(INLINE_CODING_MAX, thread).await, Some(thread()));
+        assert_ne!(run_coding(INLINE_CODING_MAX + 1, thread).await.unwrap(), thread());
+    }
 }
