@@ -4,12 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::gate::{Decision, Record, Refusal};
 use cairn_catalog::postgres::gate_view::{GateView, RECORD_KEY, SERVERS_KEY, VIEWS_FOLDER};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, LEADER, SERVERS};
 use crate::creation::{self, Creation};
@@ -38,32 +40,77 @@ pub async fn run(path: &Path) -> Result<(), String> {
     let mut watcher = Watcher::default();
     let mut readmission = Readmission::default();
     let mut rejoining = Rejoining::default();
+    let reads = watch::Sender::new(None);
+    let follower = || Reads::Follow(reads.subscribe());
     tokio::join!(
-        repeat(path, async |member, cluster| watcher.round(member, cluster).await),
-        repeat(path, overriding::round),
-        repeat(path, async |member, cluster| readmission
+        repeat(path, Reads::Publish(&reads), async |member, cluster| watcher.round(member, cluster).await),
+        repeat(path, follower(), overriding::round),
+        repeat(path, follower(), async |member, cluster| readmission
             .round(member, cluster)
             .await
             .and(rejoining.round(member, cluster).await)),
-        repeat(path, async |member, cluster| settings::round(member, cluster)
+        repeat(path, follower(), async |member, cluster| settings::round(member, cluster)
             .await
             .and(compaction::round(member, cluster).await))
     );
     Ok(())
 }
 
+/// A read of etcd, and when it began.
+type Read = Option<(Instant, Arc<Cluster>)>;
+
+/// How a loop shares reads of etcd. While the cluster is settled, one read serves all loops, which spares etcd most of its work.
+enum Reads<'a> {
+    Publish(&'a watch::Sender<Read>),
+    Follow(watch::Receiver<Read>),
+}
+
+impl Reads<'_> {
+    async fn read(&self, member: &Member) -> Result<Arc<Cluster>, String> {
+        let began = Instant::now();
+        let cluster = Arc::new(member.keys.read().await?);
+        if let Self::Publish(sender) = self {
+            sender.send_replace(Some((began, Arc::clone(&cluster))));
+        }
+        Ok(cluster)
+    }
+
+    /// Waits for the next round. Returns a shared read that began after this call, and so shows the last round's changes.
+    async fn wait(&mut self, is_settled: bool) -> Option<Arc<Cluster>> {
+        let ended = Instant::now();
+        match self {
+            Self::Follow(receiver) if is_settled => {
+                let next = receiver.wait_for(|read| read.as_ref().is_some_and(|(began, _)| *began > ended));
+                let read = timeout(2 * ROUND_INTERVAL, next).await.ok()?.ok()?;
+                read.as_ref().map(|(_, cluster)| Arc::clone(cluster))
+            }
+            _ => {
+                sleep(ROUND_INTERVAL).await;
+                None
+            }
+        }
+    }
+}
+
 /// Calls `round` for ever, each time with a new read of etcd. It logs an error once, until the error changes.
-async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Result<(), String>) {
+async fn repeat(path: &Path, mut reads: Reads<'_>, mut round: impl AsyncFnMut(&Member, &Cluster) -> Result<(), String>) {
     let mut loaded = None::<(Member, Instant)>;
     let mut last_error = None;
+    let mut shared = None;
     loop {
+        let mut is_calm = false;
         let result = async {
             loaded.take_if(|(_, time)| time.elapsed() >= REFRESH_INTERVAL);
             let (member, _) = match &mut loaded {
                 Some(loaded) => loaded,
                 empty => empty.insert((Member::load(path)?, Instant::now())),
             };
-            round(member, &member.keys.read().await?).await
+            let cluster = match shared.take() {
+                Some(cluster) => cluster,
+                None => reads.read(member).await?,
+            };
+            is_calm = cluster.record().is_ok_and(|record| record.is_some_and(|record| is_settled(&cluster, &record)));
+            round(member, &cluster).await
         };
         let error = Box::pin(result).await.err();
         if error != last_error
@@ -72,7 +119,7 @@ async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Re
             tracing::warn!("{error}");
         }
         last_error = error;
-        sleep(ROUND_INTERVAL).await;
+        shared = reads.wait(is_calm).await;
     }
 }
 
@@ -274,6 +321,28 @@ fn explain_delay(cluster: &Cluster, candidate: &str, outage: Duration) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loop_shares_only_a_later_read_and_only_in_a_settled_cluster() {
+        let sender = watch::Sender::new(None);
+        let mut reads = Reads::Follow(sender.subscribe());
+        // A read begins, and ends 100 ms later. The milliseconds count from 50 ms before the loop starts to wait.
+        for (is_settled, began_ms, expected) in [(true, 550, (true, 600)), (true, 0, (false, 2000)), (false, 550, (false, 1000))]
+        {
+            let read = async {
+                sleep(Duration::from_millis(began_ms)).await;
+                let began = Instant::now();
+                sleep(Duration::from_millis(100)).await;
+                sender.send_replace(Some((began, Arc::default())));
+            };
+            let wait = async {
+                sleep(Duration::from_millis(50)).await;
+                let start = Instant::now();
+                (reads.wait(is_settled).await.is_some(), start.elapsed().as_millis())
+            };
+            assert_eq!(tokio::join!(read, wait).1, expected);
+        }
+    }
 
     #[test]
     fn each_proposed_candidate_gets_a_whole_turn() {
