@@ -655,7 +655,7 @@ impl Zones {
     }
 
     /// The used and free capacity of each zone.
-    pub(crate) async fn usages(&self) -> Vec<Result<cairn_zone::Usage, ZoneError>> {
+    pub async fn usages(&self) -> Vec<Result<cairn_zone::Usage, ZoneError>> {
         let usages = self.members.iter().map(|member| deadline(self.config.read_deadline, member.zone.usage()));
         futures::future::join_all(usages).await
     }

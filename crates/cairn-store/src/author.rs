@@ -168,6 +168,11 @@ impl Author {
         }
     }
 
+    /// Whether a job of the store is the author.
+    pub(crate) fn is_job(&self) -> bool {
+        matches!(self.who, Who::Job(_))
+    }
+
     /// Whether the history records this author's changes of settings.
     pub(crate) fn records_settings(&self) -> bool {
         !self.is_step

@@ -79,6 +79,8 @@ pub struct StoreConfig {
     pub reaper: ReaperConfig,
     /// The trash for buckets that were deleted with their contents.
     pub trash: TrashConfig,
+    /// The versions that are kept for a rewind.
+    pub undo: UndoConfig,
     /// The application of lifecycle rules.
     pub lifecycle: LifecycleConfig,
     /// The cache of access keys and buckets (R3).
@@ -117,6 +119,17 @@ pub struct TrashConfig {
     pub keep_for: Duration,
     /// How often the trash is checked for expired buckets.
     pub check_interval: Duration,
+}
+
+/// The limits on kept versions (V1, V3). They apply once [`crate::undo::start`] was called.
+#[derive(Debug, Clone)]
+pub struct UndoConfig {
+    /// How long a bucket without its own period keeps removed versions, in catalog time (T1).
+    pub period: Duration,
+    /// Their rows and inline bodies may take as much as the rows of all other versions, and at least this many bytes.
+    pub catalog_bytes_min: u64,
+    /// The most zones that share the free space of one disk.
+    pub zones_on_one_disk: u64,
 }
 
 /// The limits of the settings cache (R3).
@@ -161,6 +174,7 @@ impl Default for StoreConfig {
             conversion: ConversionConfig::default(),
             reaper: ReaperConfig::default(),
             trash: TrashConfig::default(),
+            undo: UndoConfig { period: Duration::from_hours(24), catalog_bytes_min: 2 << 30, zones_on_one_disk: 1 },
             lifecycle: LifecycleConfig::default(),
             settings: SettingsConfig::default(),
             manifest_page: 16,

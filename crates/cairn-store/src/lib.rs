@@ -16,6 +16,7 @@
 //! - [`requests`]: the record of a request, and the views that receive it.
 //! - [`log_gaps`]: the lines that server access logs lack.
 //! - [`history`]: who deleted keys or changed a bucket's settings.
+//! - [`undo`]: releases the versions that are kept for a rewind.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`following`]: the settings that the additional databases copy from the first.
 //! - [`jobs`]: starts, lists and pauses the background jobs.
@@ -51,6 +52,7 @@ pub mod storage_classes;
 mod store;
 #[cfg(feature = "test-support")]
 pub mod test_support;
+pub mod undo;
 mod upgrade;
 
 pub use config::{LifecycleConfig, StoreConfig};
@@ -59,5 +61,5 @@ pub use identity::{administration, console_sessions, directory, entities, key_sh
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::LifecycleStatus;
 pub use objects::restore::{SavedBody, SavedData};
-pub use objects::rewind::{Rewind, RewindAction, RewindScope, RewindStep, restoring_copy};
+pub use objects::rewind::{Rewind, RewindAction, RewindOutcome, RewindReach, RewindScope, RewindStep, restoring_copy};
 pub use store::{ConfigValidator, Store, StoreParts, StoreStatus};

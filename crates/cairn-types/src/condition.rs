@@ -32,6 +32,8 @@ pub enum WriteCondition {
     NoOverwrite,
     /// The key's newest version or delete marker has this sequence number, and versioning is enabled.
     Newest(u64),
+    /// Like `Newest`, but it is enough that removed versions are kept (V1). The number is 0 for a key without any row.
+    NewestOrKept(u64),
     /// Each of these holds. The first false one decides the error.
     All(Vec<WriteCondition>),
 }

@@ -196,6 +196,7 @@ impl Engines {
                 // The free space that a zone reports excludes the space that it keeps free, so the limit must exclude it too.
                 let unreported = Segments::default().keep_free_bytes;
                 config.conversion.free_bytes_min = background_free_bytes_min(zones_on_one_disk(engines)) - unreported;
+                config.undo.zones_on_one_disk = zones_on_one_disk(engines) as u64;
                 config.zones.short_bytes = embedded::DELETION_RESERVE_BYTES + Segments::default().segment_bytes - unreported;
                 config
             }

@@ -257,6 +257,7 @@ async fn open(
     services.stores.follow().await;
     let lacks_key_backup = encryption::prepare(&store, engines).await?;
     services.history.register().await;
+    cairn_store::undo::start(&services.stores, environment.clock.clone()).await;
     if let Err(error) = store.start_sign_on_period(environment.clock.wall_time()).await {
         tracing::warn!(%error, "cannot set the expiry of people's keys; the next sign-on or start sets it");
     }
@@ -501,6 +502,7 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
         config.classes.defaults.set(*class, record);
     }
     config.lifecycle = lifecycle_config(options);
+    config.undo.period = options.undo_period;
     config.trash.keep_for = options.trash_retention;
     config.trash.check_interval = options.trash_retention.clamp(TRASH_PURGE_INTERVAL_MIN, config.trash.check_interval);
     config.replicator.chunk_cache_memory /= databases;

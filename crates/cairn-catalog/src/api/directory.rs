@@ -296,6 +296,8 @@ pub struct DeleteBucket {
     pub bucket: BucketId,
     /// Whether open uploads are aborted, as on AWS. Otherwise they prevent the deletion.
     pub abort_uploads: bool,
+    /// How long it stays in the trash if it has kept versions (V1).
+    pub period: std::time::Duration,
 }
 
 /// See [`crate::Commits::trash_bucket`].

@@ -109,6 +109,8 @@ pub struct Written {
     pub etag: ETag,
     /// The checksum.
     pub checksum: Option<Checksum>,
+    /// Whether the key had a current version. `None` if PostgreSQL's response was lost.
+    pub has_overwritten: Option<bool>,
 }
 
 /// The source of a copy. The sequence number distinguishes it from other versions that had the same key and version id.

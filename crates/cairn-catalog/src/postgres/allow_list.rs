@@ -3,7 +3,7 @@
 //! The fast path restates the commit rules in SQL, so it would silently skip a new effect. To prevent that:
 //!
 //! - A kind that is not listed here, a new record format and a new variant are declined at run time. The SQL functions
-//!   `check_fast_path` and `put_version_2` test the stored rows under the command's locks, and rely on no cache.
+//!   `check_fast_path` and `put_version_3` test the stored rows under the command's locks, and rely on no cache.
 //! - A new field, column or table is a compile error here or in `fast_path`, because no pattern there or here uses `..`. Ignore
 //!   it only if it has no effect on a PUT, a copy, a DELETE or an UploadPart. Otherwise decline the commands that use it.
 //!
@@ -11,9 +11,10 @@
 
 use cairn_types::records::{
     AccelerationRecord, AclRecord, AppliedFieldsRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord,
-    EncryptionRecord, ImportRecord, Layout, LifecycleRecord, LockConfiguration, LoggingRecord, MetadataQuotaRecord,
+    EncryptionRecord, ImportRecord, KeptSize, Layout, LifecycleRecord, LockConfiguration, LoggingRecord, MetadataQuotaRecord,
     MfaDeleteRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
-    RateLimitRecord, Registered, ReplicaRecord, TrashPeriodRecord, TrashRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+    RateLimitRecord, Registered, ReplicaRecord, TrashPeriodRecord, TrashRecord, UndoRecord, UploadHeadersRecord, UsageRecord,
+    WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -41,6 +42,7 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <MfaDeleteRecord as Registered<OfBucket>>::KIND.number,
     <AccelerationRecord as Registered<OfBucket>>::KIND.number,
     <AppliedFieldsRecord as Registered<OfBucket>>::KIND.number,
+    <UndoRecord as Registered<OfBucket>>::KIND.number,
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];
@@ -130,7 +132,8 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
         parts: _,
         part_bytes: _,
         text_bytes: _,
+        kept: KeptSize { versions: _, chunk_bytes: _, catalog_bytes: _ },
     } = usage;
 };
 
-const _: () = assert!(tables::ALL.len() == 47, "make the fast path decline the commands that use the new table, then count it");
+const _: () = assert!(tables::ALL.len() == 50, "make the fast path decline the commands that use the new table, then count it");

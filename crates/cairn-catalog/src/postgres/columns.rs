@@ -23,7 +23,7 @@ pub(super) const SUMMARY: &str = "key, sequence, has_id, modified_ms, created_ms
 pub(super) const BLOB: &str = "key, refs, due_ms, remaining, missing, content";
 
 /// The usage columns after the key and the stripe, in the order of [`usage_fields`].
-pub(super) const USAGE: [&str; 9] = [
+pub(super) const USAGE: [&str; 12] = [
     "objects",
     "object_bytes",
     "noncurrent_versions",
@@ -33,6 +33,9 @@ pub(super) const USAGE: [&str; 9] = [
     "parts",
     "part_bytes",
     "text_bytes",
+    "kept_versions",
+    "kept_chunk_bytes",
+    "kept_catalog_bytes",
 ];
 
 /// The format version of the `attributes` column. The fast path declines a version with any other.
@@ -76,7 +79,7 @@ fn decode<T: Field>(bytes: &[u8], what: &str) -> CatalogResult<T> {
     }
 }
 
-/// A row of `current_versions` or `other_versions`, without its key.
+/// A row of a table of versions, without its key.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct VersionColumns {
     pub sequence: i64,
@@ -314,34 +317,16 @@ pub(super) fn part_content(etag: ETag, checksum: Option<Checksum>, extents: Vec<
 }
 
 /// The values of the [`USAGE`] columns.
-pub(super) fn usage_fields(usage: &UsageRecord) -> [u64; 9] {
-    [
-        usage.objects,
-        usage.object_bytes,
-        usage.noncurrent_versions,
-        usage.noncurrent_bytes,
-        usage.delete_markers,
-        usage.uploads,
-        usage.parts,
-        usage.part_bytes,
-        usage.text_bytes,
-    ]
+pub(super) fn usage_fields(usage: &UsageRecord) -> [u64; USAGE.len()] {
+    let mut usage = *usage;
+    crate::state::migration::fields(&mut usage).map(|field| *field)
 }
 
 /// The inverse of [`usage_fields`].
-pub(super) fn usage_record(
-    [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes, text_bytes]: [u64;
-        9],
-) -> UsageRecord {
-    UsageRecord {
-        objects,
-        object_bytes,
-        noncurrent_versions,
-        noncurrent_bytes,
-        delete_markers,
-        uploads,
-        parts,
-        part_bytes,
-        text_bytes,
+pub(super) fn usage_record(values: [u64; USAGE.len()]) -> UsageRecord {
+    let mut usage = UsageRecord::default();
+    for (field, value) in crate::state::migration::fields(&mut usage).into_iter().zip(values) {
+        *field = value;
     }
+    usage
 }

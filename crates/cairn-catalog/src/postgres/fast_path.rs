@@ -40,6 +40,10 @@ const ATTEMPTS_MAX: u32 = 4;
 const DECLINED: &str = "CN003";
 /// The column that says whether a deletion has removed the `null` version.
 const HAS_REPLACED: &str = "has_replaced";
+/// The column that says whether the key had a current version.
+const HAS_OVERWRITTEN: &str = "has_overwritten";
+/// The position of the grace period among the parameters of [`FastPath::key_call`].
+const GRACE_POSITION: usize = 5;
 /// The `status` of a statement that has committed, and of one that found nothing to delete.
 const COMMITTED: i16 = 0;
 const UNCHANGED: i16 = 1;
@@ -93,7 +97,7 @@ impl JudgedBuckets {
 }
 
 enum Call {
-    /// The parameters of `put_version_2` from the bucket's key on. That function makes its own checks.
+    /// The parameters of `put_version_3` from the bucket's key on. That function makes its own checks.
     Put(Parameters),
     Checked(Box<FunctionCall>),
 }
@@ -154,42 +158,41 @@ impl FunctionCall {
         let sources = bind(all, parameters![source.current, source.other, upload_key]);
         let attributes = bind(all, parameters![new_attributes]);
         let is_encrypted = bind(all, parameters![is_encrypted]);
-        let arguments = bind(all, parameters);
+        let mut arguments = placeholders(all, parameters);
         // The check is passed as the function's list of locks, so that PostgreSQL runs it first. It takes the locks itself and
         // returns an empty list.
         let check = format!("check_fast_path({locks}, {allowed}, {bucket}, {target}, {sources}, {attributes}, {is_encrypted})");
         let Some(LoggedChange { key, version }) = change else {
-            return format!("SELECT r.* FROM {function}({commit}, {stripe}, {check}, '{{}}', {arguments}) r");
+            return format!("SELECT r.* FROM {function}({commit}, {stripe}, {check}, '{{}}', {}) r", arguments.join(", "));
         };
+        // Without a grace period, the function leaves the data of the version that it removes alone.
+        arguments[GRACE_POSITION] = format!("CASE WHEN NOT t.is_kept THEN {}::bigint END", arguments[GRACE_POSITION]);
+        let arguments = arguments.join(", ");
         let key_bytes = bind(all, parameters![signed(key.as_bytes().len() as u64)]);
-        let replaced = if version.is_some() { String::new() } else { replaced_columns(&key_bytes) };
         let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
         let logged = bind(all, parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
         let requester = requester.map_or_default(|requester| format!(" || {}::bytea", bind(all, parameters![requester])));
         format!(
-            "SELECT r.*{replaced} FROM replaced_text({check}, {bucket}, {target}, {key_bytes}) t, \
+            "SELECT r.*, t.{HAS_OVERWRITTEN}, (t.gone).length IS NOT NULL AS {HAS_REPLACED} \
+             FROM replaced_version({check}, {bucket}, {target}) t, \
              LATERAL {function}({commit}, {stripe}, t.locks, '{{}}', {arguments}) r, \
-             LATERAL count_text(r.status, r.kept, {stripe}, {bucket}, {key_bytes}, {attributes}, t.bytes), \
+             LATERAL settle_replaced(r.status, r.kept, r.wall_ms, {stripe}, {bucket}, {target}, {key_bytes}, {attributes}, \
+                 t.gone, t.is_kept), \
              LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {logged}{requester})"
         )
     }
 }
 
-/// The columns that show whether a deletion has removed the `null` version. The parameter `key_bytes` has the key's length.
-fn replaced_columns(key_bytes: &str) -> String {
-    // `t.bytes` is the size of the removed row's key and attributes. It exceeds the key's length for a version, but not for a
-    // delete marker. Before format 4 it is NULL, so the statement then declines if versioning is suspended (`r.kept = 2`).
-    format!(
-        ", t.bytes > {key_bytes} AS {HAS_REPLACED}, \
-         CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
-    )
+/// Adds `values` to the parameters, and returns the placeholder of each.
+fn placeholders(all: &mut Parameters, values: Parameters) -> Vec<String> {
+    let first = all.len() + 1;
+    all.extend(values);
+    (first..=all.len()).map(|index| format!("${index}")).collect()
 }
 
 /// Adds `values` to the parameters, and returns their placeholders, such as `$4, $5`.
 fn bind(all: &mut Parameters, values: Parameters) -> String {
-    let first = all.len() + 1;
-    all.extend(values);
-    (first..=all.len()).map(|index| format!("${index}")).collect::<Vec<_>>().join(", ")
+    placeholders(all, values).join(", ")
 }
 
 /// The data of a new version or part.
@@ -277,7 +280,7 @@ impl FastPath<'_> {
         let text = match call {
             Call::Put(parameters) => {
                 let context = bind(&mut all, parameters![format, requester.unwrap_or_default()]);
-                format!("SELECT * FROM put_version_2({commit}, {stripe}, {locks}, {context}, {})", bind(&mut all, parameters))
+                format!("SELECT * FROM put_version_3({commit}, {stripe}, {locks}, {context}, {})", bind(&mut all, parameters))
             }
             Call::Checked(call) => call.statement(&mut all, Common { commit, stripe, locks }, format, requester),
         };
@@ -494,7 +497,9 @@ fn outcome(command: &Command, status: i16, row: &Row) -> CatalogResult<Outcome> 
         let length = number(4)?;
         let etag = attributes.etag;
         let checksum = attributes.checksum;
-        Ok(Written { version_id: id(bucket, key)?, versioning: versioning()?, sequence, last_modified, length, etag, checksum })
+        let has_overwritten = row.try_get(HAS_OVERWRITTEN).ok();
+        let version_id = id(bucket, key)?;
+        Ok(Written { version_id, versioning: versioning()?, sequence, last_modified, length, etag, checksum, has_overwritten })
     };
     Ok(match command {
         Command::PutVersion(request) => Outcome::PutVersion(written(request.bucket, &request.key, &request.attributes)?),

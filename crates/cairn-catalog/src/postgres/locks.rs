@@ -55,6 +55,8 @@ enum Scope {
     Meters = 23,
     /// The demand under rate limits. A gateway writes only its own row, so all share this lock.
     Demands = 24,
+    /// The release of a bucket's kept versions. Shared by the commits that restore one.
+    Kept = 25,
 }
 
 /// A set of locks, in acquisition order.
@@ -188,6 +190,18 @@ impl Locks {
                 self.key(request.bucket, request.key.as_bytes(), false);
                 self.shared(Scope::Zones, &[]);
             }
+            Command::RestoreKept(request) => {
+                self.bucket(request.bucket);
+                self.session(request.session);
+                self.shared(Scope::Kept, &request.bucket.0.to_be_bytes());
+                self.key(request.bucket, request.source.key.as_bytes(), false);
+                self.shared(Scope::Zones, &[]);
+            }
+            Command::ReleaseKept(request) => {
+                self.bucket(request.bucket);
+                self.exclusive(Scope::Kept, &request.bucket.0.to_be_bytes());
+                self.shared(Scope::Zones, &[]);
+            }
             Command::ChangeVersion(request) => {
                 self.bucket(request.bucket);
                 self.key(request.bucket, request.key.as_bytes(), false);
@@ -302,9 +316,9 @@ impl Locks {
             | Command::CreateBucket(_)
             | Command::MarkBucketForPurge(_)
             | Command::RestoreBucket(_) => self.exclusive(Scope::Directory, &[]),
-            Command::RaiseFormat(_) => {
+            Command::RaiseFormat(_) | Command::StartKeeping(()) => {
                 self.exclusive(Scope::Directory, &[]);
-                // A commit of locators that has read the old format writes no index rows, so it must end first (B8).
+                // A commit that has read the old state writes no index rows (B8) or keeps no version (V1), so it must end first.
                 self.exclusive(Scope::Zones, &[]);
             }
             Command::SetVersioning(request) => {

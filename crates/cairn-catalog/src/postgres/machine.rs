@@ -463,7 +463,10 @@ impl MachineInner {
     ) -> Result<Attempt, Failure> {
         let mut cache = RowCache::default();
         let mut prefetched = prefetch::of_command(command);
-        pause_gc_if_unfenced(self.pool.settings(), &mut cache, &mut prefetched);
+        // A store whose old primary is not fenced still frees the space of deleted objects.
+        if !matches!(command, Command::ReleaseKept(_)) {
+            pause_gc_if_unfenced(self.pool.settings(), &mut cache, &mut prefetched);
+        }
         let session = self.own_session(command);
         let (now, steady_for) = begin(connection, locks, number, session, prefetched, &mut cache).await?;
         self.declined_buckets.update(command, &cache);

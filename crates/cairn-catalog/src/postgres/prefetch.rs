@@ -15,7 +15,7 @@ use crate::state::migration::ROWS_MAX;
 use crate::state::queries::index_spans;
 use crate::state::reader::Table;
 use crate::state::uploads::read_upload_id;
-use crate::state::{Command, Query, changes, derived_sequence, imports, lifecycle, metering, notes, subscribers, tables};
+use crate::state::{Command, Query, changes, derived_sequence, imports, kept, lifecycle, metering, notes, subscribers, tables};
 use crate::{
     ApplyLifecycle, GetVersion, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, ListPosition, ListScope,
     ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SavedRow, SourceVersion, UploadName, VersionPosition,
@@ -145,12 +145,13 @@ impl Prefetch {
         }
     }
 
-    /// Adds a bucket's record, usage and subscribers, and the store format, which every write to it reads.
+    /// Adds a bucket's record, usage and subscribers, and the numbers that every write to it reads.
     fn bucket(&mut self, bucket: BucketId) {
         self.point(tables::BUCKETS, tables::bucket_key(bucket));
         self.point(tables::USAGE, tables::bucket_key(bucket));
         self.point(tables::SUBSCRIBERS, tables::bucket_key(bucket));
         self.meta(tables::META_FORMAT);
+        self.meta(tables::META_KEPT_SINCE);
     }
 
     /// Adds the configuration of the bucket with this row key.
@@ -163,6 +164,13 @@ impl Prefetch {
     /// Adds the rows that a commit reads when it sets or changes a version's Object Lock.
     fn retention(&mut self, bucket: BucketId) {
         self.with_prefix(tables::RETAINED, &tables::bucket_key(bucket), 2);
+    }
+
+    /// Adds the rows that show for which times a bucket lacks versions.
+    fn gaps(&mut self, bucket: BucketId) {
+        self.with_prefix(tables::HISTORY_STARTS, &tables::bucket_key(bucket), 2);
+        self.meta(tables::META_HISTORY_START);
+        self.point(tables::KEPT_GAPS, tables::bucket_key(bucket));
     }
 
     fn meters(&mut self, bucket: &MeteredBucket, hour: Hour) {
@@ -277,6 +285,23 @@ pub(super) fn of_command(command: &Command) -> Prefetch {
             all.null(request.bucket, &request.key);
             all.zones();
             all.meta(tables::META_SEQUENCE);
+        }
+        Command::RestoreKept(request) => {
+            all.bucket(request.bucket);
+            all.retention(request.bucket);
+            all.session(request.session);
+            all.point(tables::KEPT, kept::row_key(request.bucket, &request.source));
+            all.current(request.bucket, &request.source.key);
+            all.null(request.bucket, &request.source.key);
+            all.with_prefix(tables::NONCURRENT, &tables::rows_of_key(request.bucket, request.source.key.as_bytes()), 2);
+            all.zones();
+            all.meta(tables::META_SEQUENCE);
+        }
+        Command::ReleaseKept(request) => {
+            all.meta(tables::META_UNREVIEWED_LOSS);
+            all.gaps(request.bucket);
+            all.zones();
+            request.versions.iter().for_each(|id| all.point(tables::KEPT, kept::row_key(request.bucket, id)));
         }
         Command::ChangeVersion(request) => {
             all.bucket(request.bucket);
@@ -481,6 +506,20 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
                     RANGE_ROWS_FIRST,
                 );
             }
+        }
+        Query::Completeness(bucket) => {
+            all.point(tables::BUCKETS, tables::bucket_key(*bucket));
+            all.meta(tables::META_KEPT_SINCE);
+            all.gaps(*bucket);
+        }
+        Query::Keeping(()) => {
+            all.meta(tables::META_KEPT_SINCE);
+            all.with_prefix(tables::KEPT_QUEUE, &[], 1);
+        }
+        Query::ListKept(request) => {
+            let (table, prefix, from) = kept::range_of(request);
+            let span = Span { table, from: from.clone(), to: tables::prefix_end(&prefix) };
+            all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.clamp(1, limits.page_length_max)) + 1 });
         }
         Query::VersionExists(version) => all.source(version),
         Query::Upload(name) => {

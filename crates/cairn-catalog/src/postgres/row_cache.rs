@@ -119,7 +119,7 @@ impl RowCache {
         for ((table, key), value) in &self.points {
             let Some(value) = value else { continue };
             match *table {
-                tables::CURRENT | tables::NONCURRENT => {
+                tables::CURRENT | tables::NONCURRENT | tables::KEPT => {
                     let VersionRow::Version(VersionRecord { details: VersionDetails { body, .. }, .. }) =
                         VersionRow::decode(value)?
                     else {

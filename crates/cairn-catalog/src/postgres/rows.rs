@@ -41,6 +41,8 @@ const USAGE_STRIPES: i64 = 256;
 
 /// The table of current versions.
 const CURRENT: &str = "current_versions";
+/// The table of kept versions.
+const KEPT: &str = "kept_versions";
 
 pub(super) type Parameters = Vec<Box<dyn ToSql + Sync + Send>>;
 
@@ -123,10 +125,10 @@ pub(super) fn source(layout: SqlShape) -> (String, &'static str) {
 
 /// The bucket and the object key of a row in the version table of this name.
 pub(super) fn object_of(table: &str, row_key: &[u8]) -> CatalogResult<(cairn_types::BucketId, Vec<u8>)> {
-    if table == CURRENT {
-        tables::read_current_key(row_key).map(|(bucket, key)| (bucket, key.to_vec()))
-    } else {
-        tables::read_noncurrent_key(row_key).map(|parts| (parts.bucket, parts.key))
+    match table {
+        CURRENT => tables::read_current_key(row_key).map(|(bucket, key)| (bucket, key.to_vec())),
+        KEPT => tables::KeptKey::decode(row_key).map(|parts| (parts.bucket, parts.key)),
+        _ => tables::read_noncurrent_key(row_key).map(|parts| (parts.bucket, parts.key)),
     }
 }
 
@@ -323,8 +325,15 @@ fn number_text(key: &[u8], purpose: Purpose) -> Option<&'static str> {
 pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Vec<(Bytes, Bytes)>, Failure> {
     let mut cache = RowCache::default();
     if table == tables::META {
-        let names = [tables::META_SEQUENCE, tables::META_TIME, tables::META_EPOCH, tables::META_SESSION, tables::META_FORMAT]
-            .map(Bytes::from_static);
+        let names = [
+            tables::META_SEQUENCE,
+            tables::META_TIME,
+            tables::META_EPOCH,
+            tables::META_SESSION,
+            tables::META_FORMAT,
+            tables::META_KEPT_SINCE,
+        ]
+        .map(Bytes::from_static);
         // Each read records a miss, which is then fetched.
         for name in &names {
             let _ = cache.get(table, name);

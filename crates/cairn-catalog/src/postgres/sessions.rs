@@ -39,6 +39,7 @@ pub(super) fn of(command: &Command) -> Option<SessionId> {
         Command::CopyVersion(request) => request.session,
         Command::ImportKey(request) => request.session,
         Command::RestoreVersion(request) => request.session,
+        Command::RestoreKept(request) => request.session,
         Command::PutPart(request) => request.session,
         Command::CopyPart(request) => request.session,
         Command::AddLocators(batch) => batch.session,

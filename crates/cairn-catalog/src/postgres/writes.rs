@@ -43,6 +43,7 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
     let mut deletes: BTreeMap<&'static str, Vec<Vec<u8>>> = BTreeMap::new();
     let mut blobs: Vec<(Vec<u8>, BlobColumns)> = Vec::new();
     let mut parts: Vec<(Vec<u8>, PartRecord)> = Vec::new();
+    let mut versions: BTreeMap<&'static str, Vec<_>> = BTreeMap::new();
     for write in writes {
         match write {
             Write::Delete { table, key } => match layout(table)? {
@@ -75,7 +76,8 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
                 SqlShape::Usage => all.change_usage(&key, &UsageRecord::decode(&value)?, lane, checks_quota),
                 SqlShape::Versions(name) => {
                     let (bucket, object) = super::rows::object_of(name, &key)?;
-                    all.put_version(name, &key, VersionColumns::of(bucket, &object, &VersionRow::decode(&value)?));
+                    let columns = VersionColumns::of(bucket, &object, &VersionRow::decode(&value)?);
+                    versions.entry(name).or_default().push((key.to_vec(), columns));
                 }
             },
         }
@@ -85,6 +87,9 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
     }
     for (name, rows) in puts {
         all.put_plain(name, rows);
+    }
+    for (name, rows) in versions {
+        all.put_versions(name, &rows);
     }
     if !blobs.is_empty() {
         all.put_blobs(blobs);
@@ -195,7 +200,7 @@ impl Statements {
         }
         let changes = USAGE.map(|name| format!("{name} = usage_deltas.{name} + excluded.{name}")).join(", ");
         let text = format!(
-            "INSERT INTO usage_deltas (key, stripe, {}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) \
+            "INSERT INTO usage_deltas (key, stripe, {}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) \
              ON CONFLICT (key, stripe) DO UPDATE SET {changes}",
             USAGE.join(", ")
         );
@@ -204,7 +209,7 @@ impl Statements {
             parameters.push(Box::new(delta));
         }
         self.push(text, parameters);
-        let [objects, object_bytes, versions, version_bytes, _, _, _, part_bytes, _] = deltas;
+        let [objects, object_bytes, versions, version_bytes, _, _, _, part_bytes, ..] = deltas;
         let bytes = object_bytes.saturating_add(version_bytes).saturating_add(part_bytes);
         if checks_quota && (objects > 0 || bytes > 0) {
             let parameters = parameters![key.to_vec(), objects.saturating_add(versions), objects, bytes];
@@ -212,34 +217,28 @@ impl Statements {
         }
     }
 
-    fn put_version(&mut self, name: &str, key: &[u8], columns: VersionColumns) {
-        let names: Vec<&str> = VERSION.split(", ").collect();
-        let placeholders: Vec<String> = (1..=names.len()).map(|index| format!("${index}")).collect();
-        let changes: Vec<String> = names.iter().skip(1).map(|name| format!("{name} = excluded.{name}")).collect();
+    fn put_versions(&mut self, name: &str, rows: &[(Vec<u8>, VersionColumns)]) {
+        macro_rules! arrays {
+            ($($column:ident: $type:literal),*) => {(
+                ["bytea", $($type),*],
+                parameters![
+                    rows.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>(),
+                    $(rows.iter().map(|(_, columns)| &columns.$column).cloned().collect::<Vec<_>>()),*
+                ],
+            )};
+        }
+        let (types, parameters): (_, Parameters) = arrays![
+            sequence: "bigint", has_id: "boolean", modified_ms: "bigint", created_ms: "bigint", length: "bigint", etag: "bytea",
+            checksum: "bytea", storage_class: "smallint", body: "smallint", owner: "bigint", part_count: "integer",
+            extents: "bytea", blobs: "bytea", attributes: "bytea", object_lock: "bytea", foreign_id: "bytea"
+        ];
+        let placeholders: Vec<String> = (1..).zip(types).map(|(index, element)| format!("${index}::{element}[]")).collect();
+        let changes: Vec<String> = VERSION.split(", ").skip(1).map(|name| format!("{name} = excluded.{name}")).collect();
         let text = format!(
-            "INSERT INTO {name} ({VERSION}) VALUES ({}) ON CONFLICT (key) DO UPDATE SET {}",
+            "INSERT INTO {name} ({VERSION}) SELECT * FROM unnest({}) ON CONFLICT (key) DO UPDATE SET {}",
             placeholders.join(", "),
             changes.join(", ")
         );
-        let parameters = parameters![
-            key.to_vec(),
-            columns.sequence,
-            columns.has_id,
-            columns.modified_ms,
-            columns.created_ms,
-            columns.length,
-            columns.etag,
-            columns.checksum,
-            columns.storage_class,
-            columns.body,
-            columns.owner,
-            columns.part_count,
-            columns.extents,
-            columns.blobs,
-            columns.attributes,
-            columns.object_lock,
-            columns.foreign_id,
-        ];
         self.push(text, parameters);
     }
 

@@ -40,12 +40,17 @@ impl Subject<'_> {
             }
             WriteCondition::NoOverwrite if self.would_overwrite(reader)? => return Err(CatalogError::OverwriteForbidden),
             WriteCondition::NoOverwrite => return Ok(()),
-            WriteCondition::Newest(sequence) => {
+            WriteCondition::Newest(sequence) | WriteCondition::NewestOrKept(sequence) => {
                 let newest = match self.current {
                     Some(stored) => Some(stored.version.summary.sequence),
                     None => newest_noncurrent(reader, self.bucket, self.key)?.map(|(sequence, _)| sequence),
                 };
-                self.versioning == Versioning::Enabled && newest == Some(*sequence)
+                let is_versioned = self.versioning == Versioning::Enabled;
+                if matches!(condition, WriteCondition::Newest(_)) {
+                    is_versioned && newest == Some(*sequence)
+                } else {
+                    (is_versioned || super::kept::since(reader)?.is_some()) && newest.unwrap_or(0) == *sequence
+                }
             }
             WriteCondition::All(conditions) => return conditions.iter().try_for_each(|condition| self.check(reader, condition)),
         };

@@ -8,9 +8,9 @@ use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 
 use super::reader::{StateReader, Table, queue_with_prefix, record, rows_with_prefix};
 use super::tables::{
-    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, ENTITIES, HISTORY_STARTS, Key,
-    NONCURRENT, RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key, bucket_name_key,
-    number_value, prefix_end, read_number, read_retained_key, read_upload_key, tenant_key,
+    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, ENTITIES, HISTORY_STARTS, KEPT,
+    KEPT_GAPS, Key, NONCURRENT, RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key,
+    bucket_name_key, number_value, prefix_end, read_number, read_retained_key, read_upload_key, tenant_key,
 };
 use super::transaction::Transaction;
 use super::uploads::abandon;
@@ -528,7 +528,14 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
         let upload = read_upload_key(&key)?;
         abandon(transaction, id, &upload.key, ManifestId(upload.number))?;
     }
+    if any(transaction, KEPT, &prefix)? {
+        if record.trashed.is_some() {
+            return Err(CatalogError::BucketNotEmpty);
+        }
+        return trash_bucket(transaction, TrashBucket { bucket: id, period: request.period }).map(drop);
+    }
     transaction.delete(BUCKETS, bucket_key(id));
+    transaction.delete(KEPT_GAPS, bucket_key(id));
     transaction.delete(USAGE, bucket_key(id));
     bucket_config::delete_all(transaction, id)?;
     for table in [RETAINED, HISTORY_STARTS] {
@@ -677,8 +684,9 @@ pub(super) fn set_versioning(transaction: &mut Transaction<'_>, request: SetVers
         ));
     }
     if request.versioning == Versioning::Enabled {
-        // Until now, writes and deletions have destroyed versions.
-        super::history::gap_until(transaction, request.bucket, transaction.now().wall)?;
+        // Until this time, writes and deletions have destroyed versions.
+        let until = super::kept::since(transaction)?.unwrap_or(transaction.now().wall);
+        super::history::gap_until(transaction, request.bucket, until)?;
     }
     record.versioning = request.versioning;
     record.revision += 1;

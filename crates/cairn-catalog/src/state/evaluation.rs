@@ -33,7 +33,7 @@ impl Command {
     #[must_use]
     pub fn adds_data(&self) -> bool {
         matches!(self, Self::PutVersion(_) | Self::CopyVersion(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CopyPart(_))
-            || matches!(self, Self::ImportKey(ImportKey { append: Some(_), .. }) | Self::RestoreVersion(_))
+            || matches!(self, Self::ImportKey(ImportKey { append: Some(_), .. }) | Self::RestoreVersion(_) | Self::RestoreKept(_))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The time from which a bucket's versions and delete markers show its state at every moment (ADR 52).
+//! The time from which a bucket's versions, delete markers and kept versions show its state at every moment (ADR 52).
 //!
 //! Commits to different keys hold no common lock, so each adds its own row, and the latest time wins.
 
@@ -36,14 +36,14 @@ pub(super) fn gap_until(transaction: &mut Transaction<'_>, bucket: BucketId, tim
     Ok(())
 }
 
-/// Records that a version or a delete marker was deleted by its ID.
+/// Records that a version or a delete marker was deleted by its ID, and was not kept.
 pub(super) fn deleted(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
     let now = transaction.now().wall.0;
     gap_until(transaction, bucket, WallTime(now.next_multiple_of(DELETION_STEP_MS)))
 }
 
-/// See [`crate::Catalog::history_start`].
-pub(super) fn start(reader: &dyn StateReader, bucket: BucketId) -> CatalogResult<WallTime> {
+/// The last recorded time before which the bucket may lack a version.
+pub(super) fn start(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResult<WallTime> {
     let last_gap = recorded(reader, bucket)?.unwrap_or(WallTime(0));
     // Gaps from before the upgrade to format 4 were not recorded.
     let upgraded = WallTime(meta(reader, META_HISTORY_START)?);

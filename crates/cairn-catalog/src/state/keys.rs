@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{InlineId, ManifestId, ZoneSet};
-use cairn_types::{AccountId, BlobId, BucketId, CatalogTime, SessionId, TenantId, VersionId, ZoneIndex};
+use cairn_types::{AccountId, BlobId, BucketId, CatalogTime, SessionId, TenantId, VersionId, WallTime, ZoneIndex};
 
 use crate::{CatalogError, CatalogResult, IncompletePosition, PendingDeletionPosition};
 
@@ -168,6 +168,61 @@ pub fn read_noncurrent_key(row: &[u8]) -> CatalogResult<NumberedKey> {
         parts.end(NumberedKey { bucket, key, number })
     };
     read().ok_or_else(|| invalid_key("other versions"))
+}
+
+/// The key of a row in `KEPT`. It starts like the row's key in `NONCURRENT`. The SQL function `keep_version` builds it too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeptKey {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The object key.
+    pub key: Vec<u8>,
+    /// The sequence number of the version.
+    pub sequence: u64,
+    /// See [`crate::KeptId::until`].
+    pub until: WallTime,
+    /// When the version was removed.
+    pub removed: CatalogTime,
+}
+
+impl KeptKey {
+    /// The key in `KEPT`.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let version = Key::number(self.bucket.0).then_escaped(&self.key).then_number(!self.sequence);
+        version.then_number(self.until.0).then_number(self.removed.0).bytes()
+    }
+
+    /// The inverse of [`KeptKey::encode`].
+    pub fn decode(row: &[u8]) -> CatalogResult<Self> {
+        let mut parts = Parts(row);
+        let mut read = || {
+            let bucket = BucketId(parts.number()?);
+            let key = parts.escaped()?;
+            let sequence = !parts.number()?;
+            let until = WallTime(parts.number()?);
+            let removed = CatalogTime(parts.number()?);
+            parts.end(Self { bucket, key, sequence, until, removed })
+        };
+        read().ok_or_else(|| invalid_key("kept versions"))
+    }
+
+    /// The key in `KEPT_QUEUE`: the bucket, the descending time of the removal, the descending sequence and the key in `KEPT`.
+    #[must_use]
+    pub fn in_queue(&self) -> Bytes {
+        Key::of(&Self::queue_from(self.bucket, self.removed)).then_number(!self.sequence).then(&self.encode()).bytes()
+    }
+
+    /// The inverse of [`KeptKey::in_queue`].
+    pub fn decode_from_queue(row: &[u8]) -> CatalogResult<Self> {
+        Self::decode(row.get(24..).unwrap_or_default())
+    }
+
+    /// The lower bound in `KEPT_QUEUE` of the versions that were removed at or before this time.
+    #[must_use]
+    pub fn queue_from(bucket: BucketId, removed: CatalogTime) -> Bytes {
+        Key::number(bucket.0).then_number(!removed.0).bytes()
+    }
 }
 
 /// The key of a row in `UPLOADS`.

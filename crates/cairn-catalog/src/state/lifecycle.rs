@@ -16,6 +16,7 @@ use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, UploadId, VersionId};
 
 use super::changes::{self, Subject};
 use super::directory::bucket_record;
+use super::kept::{self, Removal};
 use super::reader::{StateReader, queue_with_prefix, record};
 use super::sessions::has_unreviewed_loss;
 use super::tables::{
@@ -26,7 +27,7 @@ use super::transaction::Transaction;
 use super::versions::{Stored, add_delete_marker, current, null_pointer, remove_current, remove_noncurrent, row_id};
 use super::{WRITES_SOFT_MAX, subscribers, uploads};
 use crate::{
-    ApplyLifecycle, CatalogError, CatalogResult, Deleted, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
+    ApplyLifecycle, CatalogError, CatalogResult, Deleted, Expired, KeptId, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
     LifecycleScan, LifecycleTarget, ListAfter, Page, UploadName,
 };
 
@@ -282,13 +283,14 @@ impl Batch {
             let deleted = Deleted::new(version_id, matches!(row, VersionRow::Marker(_)));
             self.expired.push(Expired { key: name.clone(), is_removal: true, deleted });
         }
-        if let (Action::Remove, Standing::Noncurrent { since, .. }) = (action, standing) {
-            super::history::gap_until(transaction, bucket, since.wall)?;
+        let until = if let Standing::Noncurrent { since, .. } = standing { since.wall } else { KeptId::FOR_EVER };
+        if action == Action::Remove && until != KeptId::FOR_EVER && kept::since(transaction)?.is_none() {
+            super::history::gap_until(transaction, bucket, until)?;
         }
         match (action, row) {
-            (Action::Remove, row) => remove_noncurrent(transaction, bucket, key, row, false)?,
+            (Action::Remove, row) => remove_noncurrent(transaction, bucket, key, row, Removal::Superseded(until))?,
             (Action::Expire, VersionRow::Version(version)) if self.versioning == Versioning::Unversioned => {
-                remove_current(transaction, bucket, key, version, false)?;
+                remove_current(transaction, bucket, key, version, Removal::Plain)?;
             }
             (Action::Expire, VersionRow::Version(_)) => {
                 // A `null` marker would replace a noncurrent `null` version, which no rule has selected (E3).

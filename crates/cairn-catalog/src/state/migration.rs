@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use cairn_types::BucketId;
-use cairn_types::records::{BlobRecord, UsageRecord};
+use cairn_types::records::{BlobRecord, KeptSize, UsageRecord};
 
 use super::blobs::write_blob;
 use super::reader::{StateReader, record};
@@ -89,7 +89,8 @@ fn import_usage(
     if is_possible { Ok(()) } else { Err(CatalogError::Refused("a bucket's usage would become negative".to_owned())) }
 }
 
-fn fields(usage: &mut UsageRecord) -> [&mut u64; 9] {
+/// The counters, in the order of their columns in PostgreSQL.
+pub(crate) fn fields(usage: &mut UsageRecord) -> [&mut u64; 12] {
     let UsageRecord {
         objects,
         object_bytes,
@@ -100,10 +101,24 @@ fn fields(usage: &mut UsageRecord) -> [&mut u64; 9] {
         parts,
         part_bytes,
         text_bytes,
+        kept: KeptSize { versions, chunk_bytes, catalog_bytes },
     } = usage;
-    [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes, text_bytes]
+    [
+        objects,
+        object_bytes,
+        noncurrent_versions,
+        noncurrent_bytes,
+        delete_markers,
+        uploads,
+        parts,
+        part_bytes,
+        text_bytes,
+        versions,
+        chunk_bytes,
+        catalog_bytes,
+    ]
 }
 
-fn values(mut usage: UsageRecord) -> [u64; 9] {
+fn values(mut usage: UsageRecord) -> [u64; 12] {
     fields(&mut usage).map(|value| *value)
 }

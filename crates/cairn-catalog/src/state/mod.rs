@@ -23,6 +23,7 @@ mod generations;
 mod history;
 pub(crate) mod imports;
 mod inventory;
+pub(crate) mod kept;
 mod key_ends;
 mod keys;
 pub(crate) mod lifecycle;

@@ -8,9 +8,7 @@ use cairn_types::records::{
     AccessKeyRecord, BucketRecord, EntityId, ImportProgress, ImportedKeyRecord, InlineId, LeaseRecord, MeterRecord, QueueRecord,
     Size, SizeSample, UsageRecord, VersionRow,
 };
-use cairn_types::{
-    AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
-};
+use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 
 use super::declare::{declare_commands, declare_enums, declare_queries, typed_response};
 use super::evaluation::QueryClass::{Background, Directory, Objects, Other};
@@ -19,7 +17,7 @@ use super::generations::{self, HistoryChange};
 use super::reader::StateReader;
 use super::tables::META_EPOCH;
 use super::transaction::{Transaction, meta};
-use super::{blobs, changes, conversion, directory, entities, history, imports, inventory, lifecycle, listing, metering};
+use super::{blobs, changes, conversion, directory, entities, imports, inventory, kept, lifecycle, listing, metering};
 use super::{migration, notes, queries, restores, sessions, set_aside, store_settings, upgrade, uploads, versions, zones};
 #[allow(clippy::wildcard_imports, reason = "this module names the whole API")]
 use crate::api::*;
@@ -51,6 +49,9 @@ declare_commands! {
         /// Deletes several versions and returns one result for each, in order. All that succeed share one commit.
         pub delete_versions = DeleteVersions(request: DeleteVersions) -> Vec<CatalogResult<Deleted>>
             => versions::delete_several(transaction, request);
+
+        /// Writes a version that shares the data of a kept one, which stays. Errors: those of `copy_version`.
+        pub restore_kept = RestoreKept(request: RestoreKept) -> Written => kept::restore(transaction, request);
 
         // Multipart uploads. An operation on an upload returns `NoSuchUpload` if the upload is not open.
 
@@ -116,7 +117,8 @@ declare_commands! {
         /// Creates a bucket. Errors: `NotFound` (tenant or account), `BucketExists`, `QuotaExceeded` (the tenant's bucket limit).
         pub create_bucket = CreateBucket(request: CreateBucket) -> FoundBucket => directory::create_bucket(transaction, request);
 
-        /// Deletes a bucket that has no versions and no delete markers. Errors: `BucketNotEmpty`.
+        /// Deletes a bucket that has no versions and no delete markers. If it has kept versions, it moves to the trash instead (V1).
+        /// Errors: `BucketNotEmpty`, also for a bucket in the trash that has kept versions.
         pub delete_bucket = DeleteBucket(request: DeleteBucket) -> () => directory::delete_bucket(transaction, request);
 
         /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes.
@@ -160,6 +162,15 @@ declare_commands! {
         /// `NoSuchBucket` for a bucket in the trash, and `Unavailable` while a loss of commits awaits review (E4).
         pub apply_lifecycle = ApplyLifecycle(request: ApplyLifecycle) -> LifecycleApplied
             => lifecycle::apply(transaction, request);
+
+        // Kept versions.
+
+        /// Makes every later commit keep the versions that it removes (V1). It does nothing before store format 6.
+        pub start_keeping = StartKeeping() -> () => kept::start(transaction);
+
+        /// Deletes kept versions permanently, and records the times for which the bucket then lacks them (V2). Errors:
+        /// `Unavailable` while a loss of commits awaits review (P5).
+        pub release_kept = ReleaseKept(request: ReleaseKept) -> Released => kept::release(transaction, &request);
 
         // Imports.
 
@@ -308,10 +319,17 @@ declare_queries! {
         pub scan_versions = ScanVersions(request: ScanVersions) -> Page<(ObjectKey, VersionRow)>
             [class: Objects, is_point_read: false] => listing::scan(reader, limits.page_length_max, &request);
 
-        /// The time from which the bucket's history is complete: versioning has been enabled since then, and no version that was
-        /// current then or later has been deleted.
-        pub history_start = HistoryStart(bucket: BucketId) -> WallTime
-            [class: Objects, is_point_read: false] => history::start(reader, bucket);
+        /// The times for which the bucket still has every version that was current, counting the kept ones (V2).
+        pub completeness = Completeness(bucket: BucketId) -> Completeness
+            [class: Objects, is_point_read: false] => kept::completeness(reader, bucket);
+
+        /// Lists a bucket's kept versions and delete markers.
+        pub list_kept = ListKept(request: ListKept) -> Page<KeptVersion>
+            [class: Other, is_point_read: false] => kept::list(reader, limits.page_length_max, &request);
+
+        /// `None` until `start_keeping` has taken effect.
+        pub keeping = Keeping() -> Option<Keeping>
+            [class: Background, is_point_read: false] => kept::keeping(reader);
 
         // Multipart uploads. An operation on an upload returns `NoSuchUpload` if the upload is not open.
 

@@ -21,6 +21,7 @@ pub fn growing_bucket(command: &Command) -> Option<BucketId> {
         Command::CopyVersion(request) => Some(request.bucket),
         Command::ImportKey(request) => Some(request.change.bucket),
         Command::RestoreVersion(request) => Some(request.row.bucket),
+        Command::RestoreKept(request) => Some(request.bucket),
         Command::PutPart(request) => Some(request.upload.bucket),
         Command::CopyPart(request) => Some(request.upload.bucket),
         Command::CompleteUpload(request) => Some(request.upload.bucket),

@@ -138,6 +138,13 @@ tables! {
     /// `(bucket, escaped key, version id)` → the sequence of an imported version or marker, whose id is not derived from it.
     FOREIGN_IDS = 35, Plain("foreign_ids"), Copied;
 
+    /// [`KeptKey`] → a version or delete marker that was removed (V1). No S3 request reads this table.
+    KEPT = 48, Versions("kept_versions"), Copied;
+    /// [`KeptKey::in_queue`] → nothing. Orders each bucket's rows of [`KEPT`] by their removal, the last one first.
+    KEPT_QUEUE = 49, Plain("kept_queue"), Copied;
+    /// `bucket` → [`cairn_types::records::KeptGapRecord`], if kept versions were released early.
+    KEPT_GAPS = 50, Plain("kept_gaps"), Copied;
+
     /// `bucket` → [`cairn_types::records::ImportProgress`], until the import's key records are deleted.
     IMPORTS = 36, Plain("imports"), Copied;
     /// `(bucket, key)` → [`cairn_types::records::ImportedKeyRecord`].
@@ -192,6 +199,8 @@ pub const META_FORMAT: &[u8] = b"format";
 /// In [`META`]: when a store that already had buckets was upgraded to format 4, in Unix milliseconds. [`HISTORY_STARTS`] records
 /// no gap from before that time.
 pub const META_HISTORY_START: &[u8] = b"history";
+/// In [`META`]: since when commits keep the versions that they remove, in Unix milliseconds (V1). Absent before format 6.
+pub const META_KEPT_SINCE: &[u8] = b"kept";
 /// In [`META`]: how often the catalog was found to be a copy, or to have lost acknowledged commits (P5).
 pub const META_GENERATION: &[u8] = b"generation";
 /// In [`META`]: nonzero while the catalog awaits a review (P5). The embedded catalog counts the unreviewed generations here.

@@ -269,6 +269,8 @@ fn written(completed: &CompletedRecord, versioning: cairn_types::records::Versio
         length: completed.length,
         etag: completed.etag,
         checksum: completed.checksum,
+        // The first completion has reported it.
+        has_overwritten: Some(false),
     }
 }
 

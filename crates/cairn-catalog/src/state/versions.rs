@@ -14,22 +14,22 @@ use bytes::Bytes;
 use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    AbandonedRecord, AclRecord, Body, BucketRecord, Event, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord,
-    ObjectLock, OfVersion, Registered, Size, UsageRecord, VersionChange, VersionDetails, VersionRecord, VersionRow,
-    VersionSummary, Versioning,
+    AclRecord, Body, BucketRecord, Event, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord, ObjectLock, OfVersion,
+    Registered, Size, UsageRecord, VersionChange, VersionDetails, VersionRecord, VersionRow, VersionSummary, Versioning,
 };
 use cairn_types::{BucketId, CatalogTime, ObjectKey, VersionId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::blobs::{Content, check_encryption, commit_content, is_encrypted, release, share};
+use super::blobs::{Content, check_encryption, commit_content, is_encrypted, share};
 use super::changes::{self, log};
 use super::conditions::Subject;
 use super::directory::bucket_record;
+use super::kept::{self, Removal};
 use super::reader::{StateReader, queue_with_prefix, record, rows_with_prefix};
 use super::sessions::check_open;
 use super::tables::{
-    ABANDONED, CURRENT, FOREIGN_IDS, MANIFESTS, NONCURRENT, NULL_VERSIONS, RETAINED, USAGE, bucket_key, current_key, due_key,
-    foreign_id_key, noncurrent_key, number_value, owner_key, read_noncurrent_key, read_number, retained_key, rows_of_key,
+    CURRENT, FOREIGN_IDS, MANIFESTS, NONCURRENT, NULL_VERSIONS, RETAINED, USAGE, bucket_key, current_key, foreign_id_key,
+    noncurrent_key, number_value, owner_key, read_noncurrent_key, read_number, retained_key, rows_of_key,
 };
 use super::transaction::Transaction;
 use crate::{
@@ -230,8 +230,20 @@ pub(super) fn copy(transaction: &mut Transaction<'_>, request: CopyVersion) -> C
     check_open(transaction, session)?;
     ObjectLock::check_new(attributes.lock, settings.lock, transaction.now().wall)?;
     let version = source(transaction, &from)?;
+    install_copy(transaction, version, (bucket, settings), key, attributes, &condition)
+}
+
+/// Writes a new current version that shares the data of `version` (B5).
+pub(super) fn install_copy(
+    transaction: &mut Transaction<'_>,
+    version: VersionRecord,
+    (bucket, settings): (BucketId, BucketRecord),
+    key: ObjectKey,
+    attributes: VersionAttributes,
+    condition: &WriteCondition,
+) -> CatalogResult<Written> {
     check_encryption(&attributes.metadata, is_encrypted(&version.details.metadata)?)?;
-    let target = Target::prepare(transaction, bucket, settings, key, &condition)?;
+    let target = Target::prepare(transaction, bucket, settings, key, condition)?;
     let length = version.summary.length;
     // Adds the new reference before the old one is released, because source and target may be the same.
     let body = match version.details.body {
@@ -286,6 +298,7 @@ impl Target {
         event: Event,
     ) -> CatalogResult<Written> {
         let Self { bucket, settings, key, current } = self;
+        let has_overwritten = Some(current.is_some());
         let sequence = transaction.next_sequence()?;
         let id = if settings.versioning == Versioning::Enabled {
             if let Some(stored) = current {
@@ -305,7 +318,7 @@ impl Target {
         let version = VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock: None } };
         insert_current(transaction, bucket, key.as_bytes(), version, lock)?;
         let versioning = settings.versioning;
-        Ok(Written { version_id: id, versioning, sequence, last_modified: now.wall, length, etag, checksum })
+        Ok(Written { version_id: id, versioning, sequence, last_modified: now.wall, length, etag, checksum, has_overwritten })
     }
 }
 
@@ -371,7 +384,7 @@ fn replace_null(
 ) -> CatalogResult<NullVersion> {
     match current {
         Some(stored) if stored.version.summary.id == VersionId::Null => {
-            remove_current(transaction, bucket, key, stored.version, false)?;
+            remove_current(transaction, bucket, key, stored.version, Removal::Plain)?;
             return Ok(NullVersion::Replaced);
         }
         Some(stored) => demote(transaction, bucket, key, &stored)?,
@@ -384,7 +397,7 @@ fn replace_null(
         let row = record(transaction, NONCURRENT, &noncurrent_key(bucket, key, sequence))?
             .ok_or_else(|| CatalogError::Corrupt("a null version is referenced but missing".to_owned()))?;
         let effect = if matches!(row, VersionRow::Version(_)) { NullVersion::Replaced } else { NullVersion::Unaffected };
-        remove_noncurrent(transaction, bucket, key, row, false)?;
+        remove_noncurrent(transaction, bucket, key, row, Removal::Plain)?;
         return Ok(effect);
     }
     Ok(NullVersion::Unaffected)
@@ -454,11 +467,11 @@ pub(super) fn remove_current(
     bucket: BucketId,
     key: &[u8],
     version: VersionRecord,
-    bypasses_governance: bool,
+    removal: Removal,
 ) -> CatalogResult<()> {
     // Every removal of a version passes this check before it writes anything (K3).
     if holds(Rule::K3) {
-        version.check_removal(transaction.now(), bypasses_governance)?;
+        version.check_removal(transaction.now(), removal == Removal::BypassingGovernance)?;
     }
     let length = version.summary.length;
     transaction.delete(CURRENT, current_key(bucket, key));
@@ -468,7 +481,7 @@ pub(super) fn remove_current(
         usage.objects = usage.objects.saturating_sub(1);
         usage.object_bytes = usage.object_bytes.saturating_sub(length);
     })?;
-    discard(transaction, version)
+    kept::dispose(transaction, bucket, key, VersionRow::Version(version), removal)
 }
 
 pub(super) fn remove_noncurrent(
@@ -476,12 +489,12 @@ pub(super) fn remove_noncurrent(
     bucket: BucketId,
     key: &[u8],
     row: VersionRow,
-    bypasses_governance: bool,
+    removal: Removal,
 ) -> CatalogResult<()> {
     if let VersionRow::Version(version) = &row
         && holds(Rule::K3)
     {
-        version.check_removal(transaction.now(), bypasses_governance)?;
+        version.check_removal(transaction.now(), removal == Removal::BypassingGovernance)?;
     }
     let (sequence, id) = match &row {
         VersionRow::Version(version) => (version.summary.sequence, version.summary.id),
@@ -492,7 +505,7 @@ pub(super) fn remove_noncurrent(
     if id == VersionId::Null {
         transaction.delete(NULL_VERSIONS, current_key(bucket, key));
     }
-    match row {
+    match &row {
         VersionRow::Version(version) => {
             let length = version.summary.length;
             count_text(transaction, bucket, text_bytes(key, &version.details), 0)?;
@@ -500,13 +513,13 @@ pub(super) fn remove_noncurrent(
                 usage.noncurrent_versions = usage.noncurrent_versions.saturating_sub(1);
                 usage.noncurrent_bytes = usage.noncurrent_bytes.saturating_sub(length);
             })?;
-            discard(transaction, version)
         }
         VersionRow::Marker(_) => {
             count_text(transaction, bucket, key.len() as u64, 0)?;
-            change_usage(transaction, bucket, |usage| usage.delete_markers = usage.delete_markers.saturating_sub(1))
+            change_usage(transaction, bucket, |usage| usage.delete_markers = usage.delete_markers.saturating_sub(1))?;
         }
     }
+    kept::dispose(transaction, bucket, key, row, removal)
 }
 
 /// Changes a version's mutable fields. The sequence number stays, because the data is the same.
@@ -598,25 +611,6 @@ pub(super) fn set_lock(
     Ok(())
 }
 
-/// Releases the data of a removed version.
-fn discard(transaction: &mut Transaction<'_>, version: VersionRecord) -> CatalogResult<()> {
-    match version.details.body {
-        Body::Manifest { id, .. } => {
-            let mut manifest = manifest(transaction, id)?;
-            // `manifest` has checked that the count is positive.
-            manifest.references -= 1;
-            if manifest.references == 0 {
-                // The parts stay for the grace period, because running reads fetch them as they go (S4).
-                let due = transaction.now().catalog.after(transaction.limits().garbage_grace);
-                transaction.put_record(ABANDONED, due_key(due, id), &AbandonedRecord { bucket: None });
-            }
-            transaction.put_record(MANIFESTS, owner_key(id), &manifest);
-            Ok(())
-        }
-        body => release(transaction, extents_of(body, version.summary.length)),
-    }
-}
-
 /// Reads the bucket of a deletion. A restorable bucket in the trash is rejected, because the client addressed it by its former
 /// name.
 fn bucket_for_deletion(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<BucketRecord> {
@@ -677,18 +671,19 @@ fn delete_target(
     }
     let current = current(transaction, bucket, key)?;
     Subject { bucket, versioning, key, current: current.as_ref(), version_id }.check(transaction, &condition)?;
+    let removal = if bypasses_governance { Removal::BypassingGovernance } else { Removal::Plain };
     let deleted = match version_id {
-        Some(id) => delete_one(transaction, bucket, key, current, id, bypasses_governance, promotions)?,
+        Some(id) => delete_one(transaction, bucket, key, current, id, removal, promotions)?,
         None if versioning == Versioning::Unversioned => {
             let changed = current.is_some();
             if let Some(stored) = current {
-                remove_current(transaction, bucket, key, stored.version, false)?;
+                remove_current(transaction, bucket, key, stored.version, Removal::Plain)?;
             }
             Deleted { changed, ..Deleted::new(None, false) }
         }
         None => return add_delete_marker(transaction, bucket, key, versioning, current, Event::DeleteMarker),
     };
-    if deleted.changed && versioning != Versioning::Unversioned {
+    if deleted.changed && versioning != Versioning::Unversioned && kept::since(transaction)?.is_none() {
         super::history::deleted(transaction, bucket)?;
     }
     if deleted.changed {
@@ -697,7 +692,7 @@ fn delete_target(
     Ok(deleted)
 }
 
-/// Permanently deletes versions and markers of one key.
+/// Permanently deletes versions and markers of one key, which an import has saved.
 pub(super) fn remove_several(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
@@ -708,19 +703,19 @@ pub(super) fn remove_several(
     for id in ids {
         super::history::deleted(transaction, bucket)?;
         let current = current(transaction, bucket, key)?;
-        delete_one(transaction, bucket, key, current, *id, false, &mut promotions)?;
+        delete_one(transaction, bucket, key, current, *id, Removal::Saved, &mut promotions)?;
     }
     promotions.promote_all(transaction, bucket)
 }
 
-/// Permanently deletes a version or marker.
+/// Deletes a version or marker by its ID.
 fn delete_one(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
     key: &[u8],
     current: Option<Stored>,
     id: VersionId,
-    bypasses_governance: bool,
+    removal: Removal,
     promotions: &mut PendingPromotions,
 ) -> CatalogResult<Deleted> {
     let has_current = current.is_some();
@@ -729,13 +724,13 @@ fn delete_one(
             return Ok(Deleted { changed: false, ..Deleted::new(Some(id), false) });
         }
         Some(Located::Current(stored)) => {
-            remove_current(transaction, bucket, key, stored.version, bypasses_governance)?;
+            remove_current(transaction, bucket, key, stored.version, removal)?;
             promotions.0.insert(key.to_vec());
             false
         }
         Some(Located::Noncurrent(row)) => {
             let is_delete_marker = matches!(row, VersionRow::Marker(_));
-            remove_noncurrent(transaction, bucket, key, row, bypasses_governance)?;
+            remove_noncurrent(transaction, bucket, key, row, removal)?;
             // Without a current version, the newest row is a marker, so only the removal of a marker can expose a version. The
             // exception is a key that already has a pending promotion.
             if is_delete_marker && !has_current {

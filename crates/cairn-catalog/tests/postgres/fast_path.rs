@@ -38,7 +38,7 @@ END $do$";
 
 const DECLINE_EVERYTHING: &str = "DO $$ BEGIN
     EXECUTE replace(pg_get_functiondef('check_fast_path'::regproc), 'take_locks(ids, are_shared)', 'other_case(''test'')');
-    EXECUTE replace(pg_get_functiondef('put_version_2'::regproc), 'BEGIN', 'BEGIN PERFORM other_case(''test'');');
+    EXECUTE replace(pg_get_functiondef('put_version_3'::regproc), 'BEGIN', 'BEGIN PERFORM other_case(''test'');');
 END $$";
 
 /// Two catalogs with the same rows.

@@ -121,6 +121,7 @@ fn name_of_kind(kind: Kind) -> &'static str {
         of::<records::PublicPrefixesRecord>("public-access"),
         of::<records::RateLimitRecord>("rate-limit"),
         of::<records::ReplicationRecord>("replication"),
+        of::<records::UndoRecord>("undo-period"),
         of::<records::WebsiteRecord>("website"),
     ];
     // Only the numbers are compared. If a record needs a later store format, its kind has the same number, but another name and

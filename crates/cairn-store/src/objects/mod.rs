@@ -445,9 +445,10 @@ impl Store {
         mut targets: Vec<DeleteTarget>,
     ) -> StoreResult<Vec<StoreResult<Deleted>>> {
         let (_room, unmarked) = self.admit_markers(author, bucket, &mut targets).await?;
-        let at_once = self.core.catalog.limits().delete_count_max.max(1);
+        let mut at_once = self.core.catalog.limits().delete_count_max.max(1);
         let mut results = Vec::with_capacity(targets.len());
-        for targets in targets.chunks(at_once) {
+        while results.len() < targets.len() {
+            let targets = &targets[results.len()..targets.len().min(results.len() + at_once)];
             let request = catalog::DeleteVersions { bucket, targets: targets.to_vec() };
             let commit = async {
                 let deleted = self.core.change_by(author, |catalog| catalog.delete_versions(request.clone())).await?;
@@ -459,7 +460,11 @@ impl Store {
             let recording = self.record_deletions(author, bucket, targets).await?;
             let deleted = commit.await;
             recording.end_each(&deleted);
-            results.extend(deleted?);
+            match deleted {
+                // A commit writes the rows that it keeps, and is refused if they exceed one batch of the log.
+                Err(StoreError::Internal(_)) if targets.len() > 1 => at_once = targets.len() / 2,
+                deleted => results.extend(deleted?),
+            }
         }
         for position in unmarked {
             if results[position] == Err(StoreError::NoSuchKey) {
@@ -508,7 +513,8 @@ impl ObjectStore for Store {
 
     fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
-            let request = catalog::DeleteBucket { bucket, abort_uploads: true };
+            let period = self.period_after_deletion(author, bucket).await?;
+            let request = catalog::DeleteBucket { bucket, abort_uploads: true, period };
             self.change_bucket(author, bucket, Detail::Deleted, |catalog| catalog.delete_bucket(request)).await
         })
     }

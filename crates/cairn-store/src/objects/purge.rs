@@ -1,4 +1,5 @@
-//! Deletes the contents of a bucket, except for what Object Lock retains (K3). The trash and the deletion of a tenant use it.
+//! Deletes the contents and the kept versions of a bucket, except for what Object Lock retains (K3). The trash and the deletion
+//! of a tenant use it.
 
 use std::time::Duration;
 
@@ -12,9 +13,11 @@ use cairn_replica::catalog_port::with_timeout;
 use cairn_types::BucketId;
 use cairn_types::records::{LockRefusal, VersionChange};
 
-use crate::api::Author;
+use crate::api::{Author, StoreError, StoreResult};
 use crate::core::Core;
+use crate::error::store_error;
 use crate::history::{Detail, HistoryName};
+use crate::store::Store;
 
 /// The page size for uploads.
 const UPLOADS_AT_ONCE: u32 = 100;
@@ -64,7 +67,7 @@ impl Core {
     /// Deletes an empty bucket from the trash.
     pub(crate) async fn delete_purged(&self, author: &Author, bucket: BucketId) -> CatalogResult<()> {
         let recording = self.record_change(author, self.stored_name(bucket).await?, Detail::InTrash).await;
-        let request = DeleteBucket { bucket, abort_uploads: true };
+        let request = DeleteBucket { bucket, abort_uploads: true, period: Duration::ZERO };
         let deleted = with_timeout(self.config.catalog_deadline, self.catalog.commits().delete_bucket(request)).await;
         recording.end(&deleted);
         deleted
@@ -72,7 +75,7 @@ impl Core {
 
     /// Whether the catalog may have lost commits and awaits a review (P5). A lost commit may have cancelled the order to delete a
     /// bucket, so a purge checks this before each page.
-    pub(super) async fn awaits_review(&self) -> CatalogResult<bool> {
+    pub(crate) async fn awaits_review(&self) -> CatalogResult<bool> {
         let generations = with_timeout(self.config.catalog_deadline, self.catalog.generations()).await?;
         Ok(generations.has_unreviewed_loss() && holds(Rule::M7Review))
     }
@@ -80,6 +83,20 @@ impl Core {
     async fn stored_name(&self, bucket: BucketId) -> CatalogResult<HistoryName> {
         let found = with_timeout(self.config.catalog_deadline, self.catalog.bucket(bucket)).await?;
         found.map(Into::into).ok_or(CatalogError::NoSuchBucket)
+    }
+}
+
+impl Store {
+    /// How long an empty bucket stays in the trash if it has kept versions (V1). If it gets no time there, they are released now.
+    pub(super) async fn period_after_deletion(&self, author: &Author, bucket: BucketId) -> StoreResult<Duration> {
+        let usage = self.usage(bucket).await?;
+        let found = self.stored_bucket(bucket).await?.ok_or(StoreError::NoSuchBucket)?;
+        // A job deletes only what an administrator has ordered it to delete for good.
+        let period = if author.is_job() { Duration::ZERO } else { self.core.undo_period(&found.config) };
+        if period.is_zero() && usage.kept.versions > 0 && !usage.has_versions() {
+            self.core.release_all_kept(bucket).await.map_err(store_error)?;
+        }
+        Ok(period)
     }
 }
 
@@ -104,6 +121,9 @@ impl Purge<'_> {
                 locked = self.delete(bucket, without_holds).await?;
             }
             has_retained |= !locked.is_empty();
+            while !self.context.should_stop() && !self.core.awaits_review().await? && self.core.release_some_kept(bucket).await? {
+                self.context.record_progress();
+            }
             // Pages of locked versions do not count, or their buckets could keep the job busy for ever.
             if locked.len() < count {
                 pages += 1;

@@ -1,20 +1,22 @@
-//! Returns a versioned bucket to how it was at an earlier time, by adding versions and delete markers (ADR 43, ADR 52).
+//! Returns a bucket to how it was at an earlier time, by writing and deleting as a client would (V4).
 //!
-//! [`Store::plan_rewind`] is the only planner. The admin API applies its plan here, and the console through the S3 service.
+//! [`Store::plan_rewind`] is the only planner. An administrator's plan is applied here, and an access key's through the S3 service.
 
-use std::time::Duration;
+mod plan;
 
-use cairn_catalog::FoundVersion;
 use cairn_catalog::notes::{Note, REWIND};
-use cairn_types::records::{AttributeChange, LifecycleRecord, ReplicaRecord, VersionRecord, VersionRow};
-use cairn_types::{BucketId, ObjectKey, ObjectMetadata, VersionId, WallTime, WriteCondition};
+use cairn_catalog::{KeptId, RestoreKept, VersionAttributes};
+use cairn_types::records::{AclRecord, AttributeChange, ReplicaRecord};
+use cairn_types::{BucketId, ObjectKey, ObjectMetadata, WallTime, WriteCondition};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{
     Author, Bucket, CopyObject, DeleteTarget, DeleteVersion, ObjectHead, ObjectStore as _, SourceVersion, StoreError,
-    StoreResult, Versioning,
+    StoreResult, StoreSettings as _,
 };
+use crate::error::store_error;
+use crate::metering::NewRow;
 use crate::store::Store;
 
 const NOTE: Note<Rewind> = REWIND.json();
@@ -28,6 +30,9 @@ pub struct Rewind {
     pub to: u64,
     /// The prefix of the keys to rewind.
     pub prefix: String,
+    /// Whether the prefix is the only key to rewind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_one_key: bool,
     /// When it started, in milliseconds since 1970.
     pub started: u64,
     /// The catalog's sequence number at the start.
@@ -40,7 +45,7 @@ pub struct Rewind {
     pub unchanged: u64,
     /// The keys that got their earlier version back.
     pub restored: u64,
-    /// The keys that did not exist then, and got a delete marker.
+    /// The keys that did not exist then, and were deleted.
     pub removed: u64,
     /// The keys that were written after the start, and were left alone.
     pub skipped: u64,
@@ -60,6 +65,17 @@ pub struct RewindScope<'a> {
     pub to: WallTime,
     /// The prefix of the keys to rewind.
     pub prefix: &'a str,
+    /// Whether the prefix is the only key to rewind.
+    pub is_one_key: bool,
+}
+
+/// Which versions a rewind may restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RewindReach {
+    /// Only those that S3 lists, as for an access key (V1). The bucket's versioning must be enabled.
+    Listed,
+    /// Also the kept ones, as for an administrator.
+    Kept,
 }
 
 /// What a rewind does with a key.
@@ -69,7 +85,7 @@ pub enum RewindAction {
     Keep,
     /// The key was written after the rewind started, and is left alone.
     Skip,
-    /// It gets a delete marker.
+    /// It is deleted, which adds a delete marker if the bucket is versioned.
     Hide,
     /// It gets a copy of this version.
     Restore(Box<ObjectHead>),
@@ -80,45 +96,26 @@ pub enum RewindAction {
 pub struct RewindStep {
     /// The key.
     pub key: ObjectKey,
-    /// The sequence number of its newest version or delete marker. The action needs that to be unchanged.
+    /// The sequence number of its newest version or delete marker. The action needs that to be unchanged. It is 0 if the key has none.
     pub newest: u64,
     /// What it needs.
     pub action: RewindAction,
+    /// The version to restore, if it is a kept one.
+    pub kept: Option<KeptId>,
 }
 
-/// The rows of a key that a rewind needs.
-#[derive(Default)]
-struct KeyHistory {
-    newest: Option<VersionRow>,
-    /// The newest row that was written at or before the target time.
-    wanted: Option<VersionRow>,
-    /// The ID and the date of the oldest row that was written after the target time.
-    successor: Option<(VersionId, WallTime)>,
-}
-
-impl KeyHistory {
-    /// Adds the next older row of the key, for a rewind to this time.
-    fn add(&mut self, row: VersionRow, to: WallTime) {
-        self.newest.get_or_insert_with(|| row.clone());
-        if self.wanted.is_some() {
-            return;
-        }
-        if row.created().wall <= to {
-            self.wanted = Some(row);
-            return;
-        }
-        self.successor = Some(match &row {
-            VersionRow::Version(version) => (version.summary.id, row.created().wall),
-            VersionRow::Marker(marker) => (marker.id, marker.last_modified),
-        });
-    }
-}
-
-enum KeyOutcome {
+/// What became of one key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RewindOutcome {
+    /// It was already as wanted.
     Unchanged,
+    /// It got its earlier version back.
     Restored,
+    /// It was deleted.
     Removed,
+    /// A client has changed it meanwhile.
     Skipped,
+    /// The version to restore has just been deleted.
     Gone,
 }
 
@@ -127,13 +124,6 @@ fn metadata_of(metadata: &ObjectMetadata) -> ObjectMetadata {
     let mut metadata = metadata.clone();
     metadata.attributes.apply(AttributeChange::delete::<ReplicaRecord>());
     metadata
-}
-
-fn is_same(first: &VersionRecord, second: &VersionRecord) -> bool {
-    let parts = |VersionRecord { summary, details }: &VersionRecord| {
-        (summary.etag, summary.length, details.tags.clone(), metadata_of(&details.metadata))
-    };
-    parts(first) == parts(second)
 }
 
 /// The copy that makes a version current again, with its encryption, tags and ACL.
@@ -156,55 +146,30 @@ pub fn restoring_copy(bucket: BucketId, key: ObjectKey, version: ObjectHead, con
     }
 }
 
-/// The prefix and the period of each enabled rule that can expire noncurrent versions under `prefix`.
-fn expiry_periods<'a>(bucket: &'a Bucket, prefix: &[u8], day: Duration) -> StoreResult<Vec<(&'a [u8], Duration)>> {
-    let Some(lifecycle) = bucket.config.get::<LifecycleRecord>()? else { return Ok(Vec::new()) };
-    let mut periods = Vec::new();
-    for rule in lifecycle.rules.iter().filter(|rule| rule.is_enabled) {
-        let Some(schedule) = rule.noncurrent_expiration else { continue };
-        let rule_prefix = rule.filter.key_prefix();
-        if rule_prefix.starts_with(prefix) || prefix.starts_with(rule_prefix) {
-            periods.push((rule_prefix, day * schedule.days));
-        }
-    }
-    Ok(periods)
-}
-
-fn plan_key(key: ObjectKey, history: KeyHistory, start_sequence: u64) -> Option<RewindStep> {
-    let newest = history.newest?;
-    let wanted = if let Some(VersionRow::Version(version)) = history.wanted { Some(version) } else { None };
-    let is_as_wanted = match &newest {
-        VersionRow::Marker(_) => wanted.is_none(),
-        VersionRow::Version(current) => wanted.as_ref().is_some_and(|wanted| is_same(wanted, current)),
-    };
-    let action = if is_as_wanted {
-        RewindAction::Keep
-    } else if newest.position() > start_sequence {
-        RewindAction::Skip
-    } else if let Some(version) = wanted {
-        let found = FoundVersion { version, versioning: Versioning::Enabled, part: None, content: None };
-        RewindAction::Restore(Box::new(found.into()))
-    } else {
-        RewindAction::Hide
-    };
-    Some(RewindStep { key, newest: newest.position(), action })
-}
-
 impl Store {
     /// Describes a rewind that starts now, and changes nothing. Errors: [`StoreError::BucketState`].
-    pub async fn begin_rewind(&self, bucket: &Bucket, to: WallTime, prefix: &str, now: WallTime) -> StoreResult<Rewind> {
-        check_bucket(bucket)?;
+    pub async fn begin_rewind(
+        &self,
+        bucket: &Bucket,
+        scope: RewindScope<'_>,
+        reach: RewindReach,
+        now: WallTime,
+    ) -> StoreResult<Rewind> {
+        let RewindScope { to, prefix, is_one_key } = scope;
+        self.rewind_basis(bucket, reach).await?;
         if to.0 < bucket.created_ms && !bucket.is_imported() {
             return Err(StoreError::BucketState("the bucket was created after that time, so the rewind would hide every object"));
         }
         let sequence = self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence;
-        Ok(Rewind { to: to.0, prefix: prefix.to_owned(), started: now.0, sequence, ..Rewind::default() })
+        Ok(Rewind { to: to.0, prefix: prefix.to_owned(), is_one_key, started: now.0, sequence, ..Rewind::default() })
     }
 
-    /// The note's revision, and the bucket's unfinished rewind if it has this time and prefix.
-    async fn unfinished_rewind(&self, bucket: &Bucket, to: WallTime, prefix: &str) -> StoreResult<(u64, Option<Rewind>)> {
+    /// The note's revision, and the bucket's unfinished rewind if it has this scope.
+    async fn unfinished_rewind(&self, bucket: &Bucket, scope: RewindScope<'_>) -> StoreResult<(u64, Option<Rewind>)> {
         let (revision, stored) = self.core.query(|catalog| NOTE.of(bucket.id.0).load(catalog)).await?;
-        Ok((revision, stored.filter(|stored| !stored.is_finished && stored.to == to.0 && stored.prefix == prefix)))
+        let is_same =
+            |stored: &Rewind| stored.to == scope.to.0 && stored.prefix == scope.prefix && stored.is_one_key == scope.is_one_key;
+        Ok((revision, stored.filter(|stored| !stored.is_finished && is_same(stored))))
     }
 
     /// Handles one page of keys of the bucket's unfinished rewind. If there is none, or with `restarts`, it starts a new rewind
@@ -216,17 +181,17 @@ impl Store {
         &self,
         author: &Author,
         bucket: &Bucket,
-        RewindScope { to, prefix }: RewindScope<'_>,
+        scope: RewindScope<'_>,
         restarts: bool,
         position: Option<String>,
         now: WallTime,
     ) -> StoreResult<Rewind> {
-        let (revision, unfinished) = self.unfinished_rewind(bucket, to, prefix).await?;
+        let (revision, unfinished) = self.unfinished_rewind(bucket, scope).await?;
         let rewind = match unfinished {
             Some(rewind) if !restarts => self.rewind_page(bucket, rewind, now, Some(author)).await?,
             None if position.is_some() && !restarts => return Err(StoreError::PreconditionFailed),
             // The start is stored before anything changes, so that a resumed rewind knows which writes are newer.
-            _ => self.begin_rewind(bucket, to, prefix, now).await?,
+            _ => self.begin_rewind(bucket, scope, RewindReach::Kept, now).await?,
         };
         let is_saved = self.core.change(|catalog| NOTE.of(bucket.id.0).save(catalog, revision, &rewind)).await?;
         if is_saved { Ok(rewind) } else { Err(StoreError::PreconditionFailed) }
@@ -237,52 +202,19 @@ impl Store {
     pub async fn preview_rewind(
         &self,
         bucket: &Bucket,
-        RewindScope { to, prefix }: RewindScope<'_>,
+        scope: RewindScope<'_>,
         restarts: bool,
         position: Option<String>,
         now: WallTime,
     ) -> StoreResult<Rewind> {
-        let new = Rewind { position, ..self.begin_rewind(bucket, to, prefix, now).await? };
-        let (_, unfinished) = self.unfinished_rewind(bucket, to, prefix).await?;
+        let new = Rewind { position, ..self.begin_rewind(bucket, scope, RewindReach::Kept, now).await? };
+        let (_, unfinished) = self.unfinished_rewind(bucket, scope).await?;
         let rewind = match unfinished {
             Some(unfinished) if !restarts && new.position.is_none() => unfinished,
             Some(Rewind { started, sequence, .. }) if !restarts => Rewind { started, sequence, ..new },
             _ => new,
         };
         self.rewind_page(bucket, rewind, now, None).await
-    }
-
-    /// Plans the next page of keys. It advances the rewind's position, and adds its warnings.
-    pub async fn plan_rewind(&self, bucket: &Bucket, rewind: &mut Rewind, now: WallTime) -> StoreResult<Vec<RewindStep>> {
-        check_bucket(bucket)?;
-        let to = WallTime(rewind.to);
-        let start_sequence = rewind.sequence;
-        let fold = |history: &mut KeyHistory, _: &ObjectKey, row: VersionRow| history.add(row, to);
-        let after = rewind.position.as_deref().and_then(|key| key.parse().ok());
-        let page = self.fold_keys(bucket.id, &rewind.prefix, after, fold).await?;
-
-        // The start of the complete history is read after the page, so that it accounts for every version that the page lacks.
-        let start = self.core.query(|catalog| catalog.history_start(bucket.id)).await?;
-        rewind.complete_since = Some(start.0.max(bucket.created_ms)).filter(|start| *start > to.0);
-        rewind.may_be_incomplete |= rewind.complete_since.is_some();
-
-        // A version that was current at `to` became noncurrent later. It can have expired only if a rule's period has passed
-        // since then.
-        let day = self.core.config.lifecycle.day.length();
-        let periods = expiry_periods(bucket, rewind.prefix.as_bytes(), day)?;
-        rewind.may_be_incomplete |= periods.iter().any(|(_, period)| now.since(to) >= *period);
-        for (key, history) in &page.entries {
-            let has_expired =
-                |since| periods.iter().any(|(prefix, period)| key.as_bytes().starts_with(prefix) && now.since(since) >= *period);
-            // The wanted version may also be gone if its successor is a `null` version, which replaces an earlier `null` version.
-            if history.successor.is_some_and(|(id, since)| id == VersionId::Null || has_expired(since)) {
-                rewind.uncertain += 1;
-            }
-        }
-
-        rewind.position = page.entries.last().map(|(key, _)| key.to_string());
-        rewind.is_finished = !page.is_truncated;
-        Ok(page.entries.into_iter().filter_map(|(key, history)| plan_key(key, history, start_sequence)).collect())
     }
 
     async fn rewind_page(
@@ -292,55 +224,78 @@ impl Store {
         now: WallTime,
         applier: Option<&Author>,
     ) -> StoreResult<Rewind> {
-        let steps = self.plan_rewind(bucket, &mut rewind, now).await?;
-        let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket.id, step, applier)).collect();
-        let outcomes: Vec<KeyOutcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
+        let steps = self.plan_rewind(bucket, &mut rewind, RewindReach::Kept, now).await?;
+        let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket, step, applier)).collect();
+        let outcomes: Vec<RewindOutcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
         for outcome in outcomes {
             match outcome {
-                KeyOutcome::Unchanged => rewind.unchanged += 1,
-                KeyOutcome::Restored => rewind.restored += 1,
-                KeyOutcome::Removed => rewind.removed += 1,
-                KeyOutcome::Skipped => rewind.skipped += 1,
-                KeyOutcome::Gone => rewind.uncertain += 1,
+                RewindOutcome::Unchanged => rewind.unchanged += 1,
+                RewindOutcome::Restored => rewind.restored += 1,
+                RewindOutcome::Removed => rewind.removed += 1,
+                RewindOutcome::Skipped => rewind.skipped += 1,
+                RewindOutcome::Gone => rewind.uncertain += 1,
             }
         }
         Ok(rewind)
     }
 
-    /// Without an author to apply it, the step is only previewed.
-    async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applier: Option<&Author>) -> StoreResult<KeyOutcome> {
-        let key = step.key;
-        let condition = WriteCondition::Newest(step.newest);
-        let changed = match (step.action, applier) {
-            (RewindAction::Keep, _) => Ok(KeyOutcome::Unchanged),
-            (RewindAction::Skip, _) => Ok(KeyOutcome::Skipped),
-            (RewindAction::Hide, None) => Ok(KeyOutcome::Removed),
-            (RewindAction::Restore(_), None) => Ok(KeyOutcome::Restored),
+    /// Applies one step of an administrator's plan. Without an author, the step is only previewed.
+    pub async fn rewind_key(&self, bucket: &Bucket, step: RewindStep, applier: Option<&Author>) -> StoreResult<RewindOutcome> {
+        let RewindStep { key, newest, action, kept } = step;
+        let condition = WriteCondition::NewestOrKept(newest);
+        let changed = match (action, applier) {
+            (RewindAction::Keep, _) => Ok(RewindOutcome::Unchanged),
+            (RewindAction::Skip, _) => Ok(RewindOutcome::Skipped),
+            (RewindAction::Hide, None) => Ok(RewindOutcome::Removed),
+            (RewindAction::Restore(_), None) => Ok(RewindOutcome::Restored),
             (RewindAction::Hide, Some(author)) => {
                 let target = DeleteTarget { key, version_id: None, condition, bypasses_governance: false };
-                self.delete_object(author, DeleteVersion { bucket, target }).await.map(|_| KeyOutcome::Removed)
+                self.delete_object(author, DeleteVersion { bucket: bucket.id, target }).await.map(|_| RewindOutcome::Removed)
             }
             (RewindAction::Restore(version), Some(author)) => {
-                self.copy_object(author, restoring_copy(bucket, key, *version, condition)).await.map(|_| KeyOutcome::Restored)
+                let mut copy = restoring_copy(bucket.id, key, *version, condition);
+                self.drop_blocked_grants(bucket, &mut copy.metadata).await?;
+                let restored = match kept {
+                    Some(source) => self.restore_kept(author, source, copy).await,
+                    None => self.copy_object(author, copy).await.map(drop),
+                };
+                restored.map(|()| RewindOutcome::Restored)
             }
         };
         match changed {
-            Err(StoreError::PreconditionFailed) => Ok(KeyOutcome::Skipped),
-            Err(StoreError::SourceChanged) => Ok(KeyOutcome::Gone),
+            Err(StoreError::PreconditionFailed) => Ok(RewindOutcome::Skipped),
+            Err(StoreError::SourceChanged) => Ok(RewindOutcome::Gone),
             other => other,
         }
     }
-}
 
-fn check_bucket(bucket: &Bucket) -> StoreResult<()> {
-    if bucket.versioning != Versioning::Enabled {
-        return Err(StoreError::BucketState("a rewind needs a bucket whose versioning is enabled"));
-    }
-    match bucket.config.get::<cairn_types::records::ImportRecord>()? {
-        Some(import) if import.phase.is_active() => {
-            Err(StoreError::BucketState("the bucket is being imported; wait for the import"))
+    /// Removes the public grants of an ACL, if Block Public Access would refuse them from a client (V4).
+    async fn drop_blocked_grants(&self, bucket: &Bucket, metadata: &mut ObjectMetadata) -> StoreResult<()> {
+        let Some(mut acl) = metadata.attributes.get::<AclRecord>()?.filter(|acl| acl.is_public()).cloned() else { return Ok(()) };
+        let first = self.core.first().ok_or_else(|| StoreError::Unavailable("the first catalog database is not open".into()))?;
+        let inherited = first.inherited_block(bucket.tenant).await?;
+        if bucket.public_access_block.map_or(inherited, |own| own.union(inherited)).block_public_acls {
+            acl.grants.retain(|grant| !grant.grantee.is_public());
+            metadata.attributes.apply(AttributeChange::put(&acl));
         }
-        _ => Ok(()),
+        Ok(())
+    }
+
+    /// Like [`Store::copy`], from a kept version.
+    async fn restore_kept(&self, author: &Author, source: KeptId, copy: CopyObject) -> StoreResult<()> {
+        let CopyObject { source: version, etag, length, bucket, key, metadata, tags, checksum, condition, lock, storage_class } =
+            copy;
+        let row = NewRow { key: &key, metadata: &metadata, tags: &tags };
+        let _room = self.admit_version(author, bucket, Some(length), row, lock).await?.written();
+        let attributes = VersionAttributes { etag, checksum, metadata, tags, storage_class, lock };
+        let recording = self.core.record_restore(author, self.history_name(bucket).await?, version).await;
+        let restored = self.core.commit(|catalog, session| {
+            let (source, attributes, condition) = (source.clone(), attributes.clone(), condition.clone());
+            author.commits(catalog).restore_kept(RestoreKept { session, bucket, source, attributes, condition })
+        });
+        let restored = restored.await;
+        recording.end(&restored);
+        restored.map(drop).map_err(store_error)
     }
 }
 

@@ -82,7 +82,12 @@ async fn a_change_by_another_gateway_is_seen_within_a_second() {
     // Bypasses this store, as another gateway would.
     let name = DeleteAccessKey::of(&made.access_key_id);
     world.catalog.commits().delete_access_key(name).await.unwrap();
-    world.catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket.id, abort_uploads: true }).await.unwrap();
+    world
+        .catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: world.bucket.id, abort_uploads: true, period: Duration::ZERO })
+        .await
+        .unwrap();
     tokio::time::sleep(Duration::from_millis(1_000)).await;
     assert!(world.store.access_key(&made.access_key_id).await.unwrap().is_none());
     assert!(seen("bucket").await.unwrap().is_none());

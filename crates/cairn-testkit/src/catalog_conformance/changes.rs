@@ -98,7 +98,7 @@ pub async fn wait_behind_a_rejected_one(world: &World<'_>) {
 
 /// A rewind relies on this to warn.
 pub async fn history_starts_after_the_last_lost_version(world: &World<'_>) {
-    let start = async || world.catalog.history_start(world.bucket).await.unwrap();
+    let start = async || world.catalog.completeness(world.bucket).await.unwrap().start.unwrap_or_default();
     let unversioned = world.put("key", 1, "data").await;
     // A store of an old format has not recorded its gaps.
     world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();

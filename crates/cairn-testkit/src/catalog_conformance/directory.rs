@@ -134,7 +134,11 @@ pub async fn limits_the_buckets_of_a_tenant(world: &World<'_>) {
     let there = made.into_iter().flatten().next().unwrap();
     let again = create(there.record.name.as_str()).await;
     expect_error(again, &CatalogError::BucketExists { owner: world.account });
-    catalog.commits().delete_bucket(DeleteBucket { bucket: there.id, abort_uploads: false }).await.unwrap();
+    catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: there.id, abort_uploads: false, period: std::time::Duration::ZERO })
+        .await
+        .unwrap();
     create("six").await.unwrap();
     assert_eq!(limit(Some(1)).await.unwrap().record.buckets_max, Some(1), "existing buckets stay");
     expect_error(create("seven").await, &full);
@@ -169,7 +173,11 @@ pub async fn keeps_names_of_buckets_in_their_tenants(world: &World<'_>) {
     // The rejected request has changed nothing.
     assert_eq!(tags_of(world, world.bucket).await, Ok(Vec::new()));
     assert_eq!(tags_of(world, elsewhere.id).await, Ok(request.tags.clone()));
-    catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: false }).await.unwrap();
+    catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: false, period: std::time::Duration::ZERO })
+        .await
+        .unwrap();
     assert_eq!(catalog.bucket_by_name(world.tenant, "first".parse().unwrap()).await, Ok(None));
     assert_eq!(catalog.bucket(world.bucket).await, Ok(None));
     let again = catalog.commits().create_bucket(request.clone()).await.unwrap();
@@ -223,7 +231,8 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
     assert_eq!(catalog.bucket_by_name(world.tenant, named.name.clone()).await, Ok(Some(name)));
     expect_error(catalog.commits().create_bucket(named.clone()).await, &CatalogError::BucketExists { owner: world.account });
     // Deleting the body of another bucket with the same name leaves the name alone.
-    let delete = |bucket| catalog.commits().delete_bucket(DeleteBucket { bucket, abort_uploads: true });
+    let delete =
+        |bucket| catalog.commits().delete_bucket(DeleteBucket { bucket, abort_uploads: true, period: std::time::Duration::ZERO });
     delete(body.id).await.unwrap();
     assert!(catalog.bucket_by_name(world.tenant, named.name.clone()).await.unwrap().is_some());
     delete(id).await.unwrap();
@@ -233,7 +242,9 @@ pub async fn keeps_names_and_bodies_of_buckets_apart(world: &World<'_>) {
 
 /// A bucket can be deleted only if it has no versions and no delete markers.
 pub async fn removes_empty_buckets_only(world: &World<'_>) {
-    let delete = |bucket| world.catalog.commits().delete_bucket(DeleteBucket { bucket, abort_uploads: true });
+    let delete = |bucket| {
+        world.catalog.commits().delete_bucket(DeleteBucket { bucket, abort_uploads: true, period: std::time::Duration::ZERO })
+    };
     world.put("a", 1, "x").await;
     expect_error(delete(world.bucket).await, &CatalogError::BucketNotEmpty);
     world.set_versioning(Versioning::Enabled).await;
@@ -333,7 +344,11 @@ pub async fn raises_the_epoch_when_settings_change(world: &World<'_>) {
     rose(true, "rules of CORS").await;
     world.make_bucket("another", Versioning::Unversioned).await;
     rose(true, "a bucket").await;
-    catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true }).await.unwrap();
+    catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true, period: std::time::Duration::ZERO })
+        .await
+        .unwrap();
     rose(true, "a bucket gone").await;
 }
 
@@ -405,7 +420,11 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     // They are deleted with the bucket, or the row invariants would report them.
     set(other, BucketSetting::Config(KindChange::put(&cors))).await.unwrap();
     set(other, put_tags(&[("a".to_owned(), String::new())])).await.unwrap();
-    catalog.commits().delete_bucket(DeleteBucket { bucket: other, abort_uploads: true }).await.unwrap();
+    catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: other, abort_uploads: true, period: std::time::Duration::ZERO })
+        .await
+        .unwrap();
     expect_error(tags_of(world, other).await, &CatalogError::NoSuchBucket);
     expect_error(set(other, BucketSetting::Config(KindChange::delete::<BucketTagsRecord>())).await, &CatalogError::NoSuchBucket);
 }

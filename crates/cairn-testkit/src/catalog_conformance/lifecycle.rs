@@ -125,7 +125,12 @@ pub async fn lists_only_buckets_with_enabled_rules(world: &World<'_>) {
         assert_eq!((page.entries.len(), page.entries[0].id, page.is_truncated), (1, expected, is_truncated));
     }
     configure(world, BucketSetting::Config(BucketConfigChange::delete::<LifecycleRecord>())).await.unwrap();
-    world.catalog.commits().delete_bucket(DeleteBucket { bucket: other.bucket, abort_uploads: false }).await.unwrap();
+    world
+        .catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: other.bucket, abort_uploads: false, period: Duration::ZERO })
+        .await
+        .unwrap();
     assert_eq!((progress(world).await, progress(&other).await), (None, None));
 }
 

@@ -290,5 +290,9 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     catalog.commits().mark_bucket_for_purge(locked.bucket).await.unwrap();
     let gone = RestoreBucket { bucket: locked.bucket, name: None, body: None };
     expect_error(catalog.commits().restore_bucket(gone).await, &CatalogError::NotFound("bucket"));
-    catalog.commits().delete_bucket(DeleteBucket { bucket: locked.bucket, abort_uploads: true }).await.unwrap();
+    catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: locked.bucket, abort_uploads: true, period: Duration::ZERO })
+        .await
+        .unwrap();
 }

@@ -202,7 +202,11 @@ pub async fn keeps_a_new_kind_of_bucket_configuration(world: &World<'_>) {
     let too_long = configure(world, BucketSetting::Config(put_motto(&"x".repeat(BUCKET_CONFIG_LENGTH_MAX)))).await;
     assert!(matches!(too_long, Err(CatalogError::Refused(_))), "{too_long:?}");
     assert_eq!((motto(world.bucket).await, motto(other).await), (Some(Motto("onwards".to_owned())), None));
-    catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true }).await.unwrap();
+    catalog
+        .commits()
+        .delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true, period: std::time::Duration::ZERO })
+        .await
+        .unwrap();
     assert_eq!(row_counts(world).await, [0, 0, 0]);
 }
 

@@ -225,7 +225,13 @@ pub async fn aborts(world: &World<'_>) {
     let id = blob.id;
     let upload = create(world, "b").await;
     put_part(world, &upload, 1, NewContent::Blobs(vec![blob])).await.unwrap();
-    let delete = |abort_uploads| world.catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads });
+    let delete = |abort_uploads| {
+        world.catalog.commits().delete_bucket(DeleteBucket {
+            bucket: world.bucket,
+            abort_uploads,
+            period: std::time::Duration::ZERO,
+        })
+    };
     expect_error(delete(false).await, &CatalogError::BucketNotEmpty);
     delete(true).await.unwrap();
     world.reap().await;

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Field, Problem, Record, fields, numbered, record, transparent, validated};
+use crate::codec::{
+    Field, Problem, Record, fields, is_default, numbered, read_added, record, transparent, validated, write_added,
+};
 use crate::ids::BucketId;
 use crate::object::{AccountId, BucketName, TenantId};
-use crate::records::Size;
 use crate::records::lock::{DefaultRetention, LockConfiguration, RetentionMode, RetentionPeriod};
+use crate::records::{KeptSize, Size};
 use crate::time::{CatalogTime, Now};
 
 /// A tenant's name: 1 to 253 characters of `a-z`, `0-9`, `-` and `.`, starting and ending with a letter or digit, so that it can
@@ -259,6 +261,8 @@ pub struct UsageRecord {
     /// The bytes of the keys and the [`Size::attributes`] of all versions, delete markers and uploads. Commits maintain the count
     /// from store format 4 on. Removing an older row subtracts bytes that were never added, so the count is a lower bound.
     pub text_bytes: u64,
+    /// The kept versions, which count towards no quota or bill (V1).
+    pub kept: KeptSize,
 }
 
 impl UsageRecord {
@@ -269,10 +273,54 @@ impl UsageRecord {
         Size { data: self.total_bytes(), metadata: rows * Size::ROW_BYTES + self.text_bytes }
     }
 
+    /// Whether the bucket has a version or a delete marker that clients can list.
+    #[must_use]
+    pub fn has_versions(&self) -> bool {
+        self.objects > 0 || self.noncurrent_versions > 0 || self.delete_markers > 0
+    }
+
     /// All bytes that count towards the bucket's quota.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         self.object_bytes.saturating_add(self.noncurrent_bytes).saturating_add(self.part_bytes)
+    }
+}
+
+/// Format 4 added `text_bytes`, and format 6 `kept`. The last fields are omitted while they are zero (U1).
+impl Field for UsageRecord {
+    fn write(&self, out: &mut Vec<u8>) {
+        let Self { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, .. } = *self;
+        for count in
+            [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, self.part_bytes]
+        {
+            count.write(out);
+        }
+        if self.text_bytes != 0 || !is_default(&self.kept) {
+            self.text_bytes.write(out);
+            write_added(&self.kept, out);
+        }
+    }
+
+    fn read(from: &mut Bytes) -> Result<Self, Problem> {
+        let mut usage = Self {
+            objects: Field::read(from)?,
+            object_bytes: Field::read(from)?,
+            noncurrent_versions: Field::read(from)?,
+            noncurrent_bytes: Field::read(from)?,
+            delete_markers: Field::read(from)?,
+            uploads: Field::read(from)?,
+            parts: Field::read(from)?,
+            part_bytes: Field::read(from)?,
+            ..Self::default()
+        };
+        if !from.is_empty() {
+            usage.text_bytes = Field::read(from)?;
+            usage.kept = read_added(from)?;
+            if usage.text_bytes == 0 && is_default(&usage.kept) {
+                return Err(Problem::Long);
+            }
+        }
+        Ok(usage)
     }
 }
 
@@ -398,6 +446,5 @@ fields!(TrashPeriodRecord { since, period_ms });
 record!(TrashPeriodRecord, "period in the trash");
 fields!(Trashed { tenant, name, since, is_over });
 fields!(PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets });
-fields!(UsageRecord { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes; text_bytes });
 record!(AccountRecord, "account");
 record!(UsageRecord, "usage");

@@ -19,7 +19,7 @@ use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord
 use super::{ImportRecord, JobRateRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
 use super::{MetadataQuotaRecord, PeopleRecordedRecord, PersonRecord, RetiredTokenRecord, TrashPeriodRecord, TrashRecord};
 use super::{NotificationRecord, RateLimitRecord, ReplicaRecord, ReplicationRecord, TenantLimitsRecord};
-use super::{RetiredNameRecord, SignOnDeadlineRecord};
+use super::{RetiredNameRecord, SignOnDeadlineRecord, UndoRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -61,6 +61,7 @@ register! { OfBucket;
     30 => MfaDeleteRecord, "MFA delete";
     31 => AccelerationRecord, "Transfer Acceleration";
     32 => AppliedFieldsRecord, "a manifest";
+    33 => UndoRecord, "an undo period", V6;
 }
 
 register! { OfVersion;

@@ -13,6 +13,7 @@ mod entity;
 mod history;
 mod import;
 mod jobs;
+mod kept;
 mod kinds;
 mod layout;
 mod lifecycle;
@@ -57,6 +58,7 @@ pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, Perso
 pub use history::{Caller, DroppedRecord, Effect, HistoryEntry, HistoryRecord};
 pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};
 pub use jobs::{JobRateRecord, PausedJobRecord};
+pub use kept::{KeptGapRecord, KeptSize, UndoRecord};
 pub use kinds::{
     AttributeChange, BucketConfig, BucketConfigChange, ExtendedAttributes, Kind, KindChange, KindMap, OfBucket, OfStore,
     OfVersion, Registered,

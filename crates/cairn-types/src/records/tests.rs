@@ -205,7 +205,7 @@ fn samples() -> Vec<Sample> {
                 uploads: 6,
                 parts: 7,
                 part_bytes: 1 << 50,
-                text_bytes: 0,
+                ..UsageRecord::default()
             },
         ),
         sample("tags", BucketTagsRecord { tags: vec![("cost".to_owned(), "centre 7".to_owned())] }),

@@ -278,7 +278,7 @@ impl Gateway {
                     .rewind(
                         &administrator(REWIND),
                         &bucket,
-                        cairn_store::RewindScope { to, prefix: "" },
+                        cairn_store::RewindScope { to, prefix: "", is_one_key: false },
                         restarts,
                         None,
                         world.now(),

@@ -26,6 +26,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         Command::ConvertBlob(request) => Some(request.session),
         Command::ImportKey(request) => Some(request.session),
         Command::RestoreVersion(request) => Some(request.session),
+        Command::RestoreKept(request) => Some(request.session),
         // Releases a lease, and commits nothing on behalf of the session.
         Command::ReleaseLease(_)
         | Command::ChangeVersion(_)
@@ -35,6 +36,8 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::CompleteUpload(_)
         | Command::AbortUpload(_)
         | Command::ApplyLifecycle(_)
+        | Command::StartKeeping(())
+        | Command::ReleaseKept(_)
         | Command::ClearLocators(_)
         | Command::ConfirmDeletions(_)
         | Command::Reap(_)

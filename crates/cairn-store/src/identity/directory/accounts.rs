@@ -112,22 +112,30 @@ impl Directory {
     pub async fn delete_account(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let parsed = resolve_id(&self.store, id).await?;
         // The first database does not know the owners of the buckets in the other databases' trash.
-        let owns_trash = match self.store.account(parsed).await? {
-            Some(account) if !self.databases.additional().is_empty() => {
-                self.trash_of(account.tenant).await?.iter().any(|bucket| bucket.owner == parsed)
-            }
-            _ => false,
+        let (mut emptied, others) = match self.store.account(parsed).await? {
+            Some(account) => self.split_trash(account.tenant).await?,
+            None => Default::default(),
         };
-        let outcome = if owns_trash {
-            Err(AdministrationError::in_use("account"))
-        } else {
-            self.store.delete_account(author, parsed).await
-        };
+        emptied.retain(|bucket| bucket.owner == parsed);
+        let outcome =
+            if others.iter().any(|bucket| bucket.owner == parsed) || (!emptied.is_empty() && self.is_in_use(parsed).await?) {
+                Err(AdministrationError::in_use("account"))
+            } else {
+                self.purge_emptied(author, &emptied).await?;
+                self.store.delete_account(author, parsed).await
+            };
         match outcome {
             Err(AdministrationError::Refused(Refusal::InUse, _)) => {
                 Err(Refusal::InUse.because("the account has keys, buckets or users; delete those first. Nothing was changed."))
             }
             outcome => outcome,
         }
+    }
+
+    /// Whether the account has a key, or a bucket outside the trash.
+    async fn is_in_use(&self, id: AccountId) -> AdministrationResult<bool> {
+        let Some(account) = self.store.account(id).await? else { return Ok(false) };
+        let has_key = !self.store.list_access_keys(Some(id).into(), None, 1).await?.entries.is_empty();
+        Ok(has_key || self.buckets(account.tenant).await?.iter().any(|bucket| bucket.owner == id))
     }
 }

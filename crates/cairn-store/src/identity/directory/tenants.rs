@@ -202,6 +202,7 @@ impl Directory {
         self.retire_tokens(author, found).await?;
         self.retire_name(author, found).await?;
         let deletion = async {
+            self.purge_emptied(author, &self.split_trash(found.id).await?.0).await?;
             for account in &accounts {
                 store.delete_account(author, account.id).await?;
             }
@@ -263,7 +264,7 @@ impl Directory {
             let id = super::trash_id(bucket.id);
             return Ok(Some(format!("the bucket {id}, which has lost its name; a store administrator must restore or purge it")));
         }
-        let trashed = self.trash_of(tenant).await?;
+        let (_, trashed) = self.split_trash(tenant).await?;
         Ok(trashed
             .first()
             .map(|bucket| format!("the bucket {} in the trash; wait until it is purged, or restore and delete it", bucket.name)))

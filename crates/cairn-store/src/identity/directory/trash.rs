@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_catalog::Pages;
+use cairn_catalog::{CatalogError, Pages};
 use cairn_policy::{Policy, PolicyKind};
 use cairn_types::records::{PolicyRecord, Size, TrashRecord};
 use cairn_types::{BucketId, BucketName, TenantId};
@@ -112,6 +112,31 @@ impl Directory {
             found.extend(buckets.into_iter().filter(|bucket| bucket.tenant == tenant));
         }
         Ok(found)
+    }
+
+    /// Splits a tenant's buckets in the trash into those that have only kept versions, and the others. The first kind does not
+    /// prevent the deletion of its owner, because a client has deleted it through S3.
+    pub(super) async fn split_trash(&self, tenant: TenantId) -> AdministrationResult<(Vec<TrashedBucket>, Vec<TrashedBucket>)> {
+        let (mut emptied, mut others) = (Vec::new(), Vec::new());
+        for bucket in self.trash_of(tenant).await? {
+            let usage = self.databases.get(bucket.id.database())?.usage(bucket.id).await?;
+            if usage.has_versions() { others.push(bucket) } else { emptied.push(bucket) }
+        }
+        Ok((emptied, others))
+    }
+
+    /// Permanently deletes buckets in the trash that have only kept versions.
+    pub(super) async fn purge_emptied(&self, author: &Author, buckets: &[TrashedBucket]) -> AdministrationResult<()> {
+        for bucket in buckets {
+            let core = &self.databases.get(bucket.id.database())?.core;
+            core.release_all_kept(bucket.id).await?;
+            match core.delete_purged(author, bucket.id).await {
+                Ok(()) | Err(CatalogError::NoSuchBucket) => {}
+                Err(CatalogError::BucketNotEmpty) => return Err(AdministrationError::in_use("account")),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 
     /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
@@ -318,7 +343,8 @@ impl Directory {
                 sizes.extend(found);
             }
         }
-        if sizes.len() >= CONFINED_BUCKETS_MAX {
+        // A bucket that a client has emptied and deleted is there only for its kept versions, which have their own limits (V3).
+        if sizes.iter().filter(|size| **size != Size::default()).count() >= CONFINED_BUCKETS_MAX {
             return full(&format!("already has {CONFINED_BUCKETS_MAX} buckets"));
         }
         let Some(quota) = SizeLimit::of_tenant(tenant, &self.metering.tenant_limits(tenant).await?) else { return Ok(()) };
