@@ -1,4 +1,4 @@
-//! What `cairn admin apply` needs besides the endpoints of buckets and keys.
+//! What `cairn admin apply` and `export` need besides the endpoints of buckets and keys.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,10 @@ crate::endpoint::endpoints! {
     /// Get the grants of a bucket's ACL to others than its owner. They take effect only while ACLs are enabled.
     GetBucketAcl path(name: BUCKET) query(InTenant) -> BucketAcl, outage: Bucket
         = get("/v1/buckets/{name}/acl").fails(&[NotFound]);
+
+    /// List the configurations of a tenant's buckets. It omits a bucket whose configuration is unreadable.
+    ListBucketDocuments query(BucketSearch) -> List<BucketDocuments>, outage: Partial
+        = get("/v1/bucket-documents").fails(&[NotFound]);
 
     /// Compare a manifest's access key with the store, without changing anything.
     CheckDeclaredKey body(Credentials) -> DeclaredKey, outage: Unaffected = get_by_post("/v1/declared-keys/check");
@@ -74,6 +78,22 @@ pub struct AppliedField {
     /// Its new entry, of at most 4,096 bytes. If absent, the entry is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<String>,
+}
+
+/// The configurations of one bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketDocuments {
+    /// The bucket's name.
+    pub name: String,
+    /// The document of each kind that is set, such as `cors` or `policy`, as `getBucketConfig` returns it.
+    pub documents: BTreeMap<String, String>,
+    /// The prefixes that anonymous clients may read.
+    pub public_prefixes: Vec<String>,
+    /// The Block Public Access settings of the service, the tenant and the bucket together.
+    pub effective_block: crate::PublicAccessBlock,
+    /// The grants of its ACL to others than its owner.
+    pub acl: BucketAcl,
 }
 
 /// What a bucket's ACL gives to others than the bucket's owner.

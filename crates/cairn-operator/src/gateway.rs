@@ -9,7 +9,7 @@ use cairn_admin_api::{DefaultRetention, Failure, FailureCode, ObjectLock, Retent
 use cairn_types::records::KeyIssuer;
 
 pub use self::client::Gateway;
-pub(crate) use self::manifests::Presence;
+pub(crate) use self::manifests::{Documents, Presence};
 use crate::bucket::Prefix;
 
 /// A failed gateway request.

@@ -41,6 +41,7 @@ CALLS = [
     *(Call(f"GET {name}") for name in ["audit", "encryption", "openapi.json", "root-keys", "s3-endpoint", "storage-classes"]),
     *(Call(f"GET {name}") for name in ["accounts", "iam/users", "keys", "kms-keys", "people", "roles", "upgrade"]),
     *(Call(f"GET {name}") for name in ["tenants?withLimits=true", "tenants/default", "tenants/default/limits"]),
+    Call("GET bucket-documents"),
     Call("GET buckets/second/history"),
     Call("POST trace", {"last": True}),
     # Tenants, accounts and keys

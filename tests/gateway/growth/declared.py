@@ -95,6 +95,7 @@ CALLS = [
     Call(f"POST buckets/data/applied-fields?{OWN}", {"field": "cors", "entry": "set"}),
     Call(f"GET buckets/data/applied-fields?{OWN}"),
     Call(f"GET buckets/data/acl?{OWN}"),
+    Call(f"GET bucket-documents?{OWN}"),
     Call("GET s3-endpoint"),
     Call("POST declared-buckets", TENANT | {"name": "declared"}),
     Call(f"POST declared-buckets/declared?{OWN}", {"users": [""]}),

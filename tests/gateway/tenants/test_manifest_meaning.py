@@ -37,6 +37,7 @@ class Meaning(Changing):
         """The spec, whether the default user gets a key, and the warnings."""
         result = self.gateway.run(f"--json export photos {options}")
         (item,) = json.loads(result.stdout)["items"]
+        assert self.gateway.admin(f"export {options}")["items"] == [item], "a list of all buckets gives the same export"
         skips_key = "apps.cozystack.io/default-key" in item["metadata"].get("annotations", {})
         return item["spec"], not skips_key and item["spec"].get("defaultUser", True), result.stderr
 

@@ -82,7 +82,7 @@ pub(super) async fn differs(services: &Services, bucket: &Bucket, kind: &str, do
     Ok(text(kind, &changed)? != read(services, kind, bucket).await?)
 }
 
-async fn read(services: &Services, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
+pub(super) async fn read(services: &Services, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
     let Some(mut document) = text(kind, bucket)? else { return Ok(None) };
     if kind.name == "logging"
         && let Ok(Some(LoggingRecord { target_id, .. })) = bucket.config.get()

@@ -16,7 +16,7 @@ use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
 use crate::{Services, bucket_update};
 
-const POLICY: &str = "policy";
+pub(super) const POLICY: &str = "policy";
 /// A variant of the kind `policy` that keeps the binding of the replaced policy, so each principal's name still means the same
 /// user (A7). It is for an edit that did not name the principals again.
 const STATEMENTS: &str = "policy-statements";

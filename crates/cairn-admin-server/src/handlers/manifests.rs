@@ -92,7 +92,7 @@ fn entries(bucket: &Bucket) -> ApiResult<BTreeMap<String, String>> {
     Ok(record.into_iter().flat_map(|record| record.entries.clone()).collect())
 }
 
-fn acl(bucket: &Bucket) -> ApiResult<BucketAcl> {
+pub(super) fn acl(bucket: &Bucket) -> ApiResult<BucketAcl> {
     let record = bucket.config.get::<AclRecord>().map_err(StoreError::from)?;
     let grants = record.into_iter().flat_map(|record| &record.grants).filter_map(|grant| {
         let grantee = match grant.grantee {

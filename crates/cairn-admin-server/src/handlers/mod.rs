@@ -4,6 +4,7 @@ pub mod audit;
 pub mod backup;
 pub mod bucket_check;
 pub mod bucket_config;
+mod bucket_documents;
 mod bucket_policy;
 pub mod buckets;
 pub mod changes;
@@ -58,6 +59,7 @@ pub fn routes() -> Routes {
         backup::routes,
         bucket_check::routes,
         bucket_config::routes,
+        bucket_documents::routes,
         buckets::routes,
         changes::routes,
         clusters::routes,

@@ -40,8 +40,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 pub async fn prefixes(services: &Services, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
     let bucket = find_with_settings(services, &find_tenant(&services.first.store, tenant).await?, name).await?;
+    Ok(PublicPrefixes { prefixes: prefixes_of(&bucket)? })
+}
+
+pub(super) fn prefixes_of(bucket: &Bucket) -> ApiResult<Vec<String>> {
     let record = bucket.config.get::<PublicPrefixesRecord>().map_err(StoreError::from)?;
-    Ok(PublicPrefixes { prefixes: record.map_or_default(|record| record.prefixes.clone()) })
+    Ok(record.map_or_default(|record| record.prefixes.clone()))
 }
 
 /// Replaces the public prefixes. An empty list deletes them.
@@ -166,7 +170,7 @@ async fn blocks_of(services: &Services, tenant: Option<&Tenant>, bucket: Option<
     })
 }
 
-fn view(block: stored::PublicAccessBlock) -> PublicAccessBlock {
+pub(super) fn view(block: stored::PublicAccessBlock) -> PublicAccessBlock {
     let stored::PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } = block;
     PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets }
 }

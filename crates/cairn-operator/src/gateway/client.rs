@@ -70,7 +70,7 @@ fn removal(tenant: &str, created: &str) -> api::BucketRemoval {
     api::BucketRemoval { tenant: Some(tenant.to_owned()), created: Some(created.to_owned()) }
 }
 
-fn prefixes_document(public: api::PublicPrefixes) -> Option<String> {
+pub(super) fn prefixes_document(public: api::PublicPrefixes) -> Option<String> {
     (!public.prefixes.is_empty()).then(|| serde_json::Value::from(public.prefixes).to_string())
 }
 

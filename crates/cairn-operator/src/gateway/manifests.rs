@@ -1,12 +1,43 @@
 //! The admin API requests that only manifests need.
 
-use cairn_admin_api::{self as api, NewKey, endpoints};
+use std::collections::BTreeMap;
+
+use cairn_admin_api::{self as api, FailureCode, NewKey, endpoints};
 use cairn_types::BucketName;
 use cairn_types::records::KeyIssuer;
 
-use super::client::{found, grant_and_scope, in_tenant, key};
-use super::{Credentials, Gateway, GatewayError, GatewayResult, Key, Permissions};
+use super::client::{found, grant_and_scope, in_tenant, key, prefixes_document};
+use super::{Credentials, Field, Gateway, GatewayError, GatewayResult, Key, Permissions};
 use crate::configuration::Applied;
+
+/// The kind of bucket configuration that holds the policy.
+const POLICY: &str = "policy";
+
+/// What an export needs of a bucket besides its entry in the list of buckets.
+pub struct Documents {
+    /// The stored document of each field that is set, in the order of [`Field::ALL`].
+    pub fields: Vec<(Field, String)>,
+    pub policy: Option<String>,
+    /// The Block Public Access settings of all levels together.
+    pub block: api::PublicAccessBlock,
+    /// `None` if it was not read.
+    pub acl: Option<api::BucketAcl>,
+}
+
+impl From<api::BucketDocuments> for Documents {
+    fn from(mut found: api::BucketDocuments) -> Self {
+        let mut public = prefixes_document(api::PublicPrefixes { prefixes: found.public_prefixes });
+        let mut fields = Vec::new();
+        for field in Field::ALL {
+            let document = match field.kind() {
+                Some(kind) => found.documents.remove(kind),
+                None => public.take(),
+            };
+            fields.extend(document.map(|text| (field, text)));
+        }
+        Self { fields, policy: found.documents.remove(POLICY), block: found.effective_block, acl: Some(found.acl) }
+    }
+}
 
 /// How given credentials relate to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +74,35 @@ impl Gateway {
 
     /// Returns the text of a bucket's policy.
     pub(crate) async fn policy(&self, tenant: &str, name: &BucketName) -> GatewayResult<Option<String>> {
-        Ok(self.admin.call(endpoints::GetBucketConfig(name.to_string(), "policy".to_owned(), in_tenant(tenant))).await?.document)
+        Ok(self.admin.call(endpoints::GetBucketConfig(name.to_string(), POLICY.to_owned(), in_tenant(tenant))).await?.document)
+    }
+
+    /// Returns the grants of a bucket's ACL to others than its owner.
+    pub(crate) async fn acl(&self, tenant: &str, name: &BucketName) -> GatewayResult<api::BucketAcl> {
+        Ok(self.admin.call(endpoints::GetBucketAcl(name.to_string(), in_tenant(tenant))).await?)
+    }
+
+    /// Reads the documents of one bucket, with a request for each.
+    pub(crate) async fn documents(&self, tenant: &str, name: &BucketName) -> GatewayResult<Documents> {
+        let mut fields = Vec::new();
+        for field in Field::ALL {
+            fields.extend(self.configuration(tenant, name, field).await?.map(|text| (field, text)));
+        }
+        let policy = self.policy(tenant, name).await?;
+        let level = api::BlockLevel { tenant: Some(tenant.to_owned()), bucket: Some(name.to_string()) };
+        let block = self.admin.call(endpoints::GetPublicAccessBlock(level)).await?.effective;
+        Ok(Documents { fields, policy, block, acl: None })
+    }
+
+    /// Lists the documents of a tenant's buckets, by name. It lacks the buckets that cannot be read, and all buckets if the
+    /// gateway has the previous release (U3).
+    pub(crate) async fn listed_documents(&self, tenant: &str) -> GatewayResult<BTreeMap<String, Documents>> {
+        let request = endpoints::ListBucketDocuments(api::BucketSearch::of(Some(tenant.to_owned())));
+        match self.admin.list_known(request).await {
+            Ok(list) => Ok(list.items.into_iter().map(|found| (found.name.clone(), found.into())).collect()),
+            Err(failure) if failure.code == FailureCode::UnknownPath => Ok(BTreeMap::new()),
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     /// Returns a user, a group or a managed policy.

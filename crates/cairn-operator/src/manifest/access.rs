@@ -228,7 +228,7 @@ impl Clients {
         if !plan.is_new {
             outcome.undeclared.extend(gateway.policy(tenant, name).await?.as_deref().map_or_default(allowed_by));
             if has_acls {
-                outcome.undeclared.extend(acl_grants(plan.target).await?);
+                outcome.undeclared.extend(acl_grants(&gateway.acl(tenant, name).await?));
             }
         }
         let managed = issued.iter().filter(|key| holder(key).is_some_and(|holder| !manifest.leaves_keys_of(holder.user)));
@@ -251,8 +251,6 @@ fn allowed_by(policy: &str) -> Vec<String> {
 }
 
 /// Describes the grants of a bucket's ACL to others than its owner.
-pub async fn acl_grants(Target { gateway, tenant, name }: Target<'_>) -> GatewayResult<Vec<String>> {
-    let request = endpoints::GetBucketAcl(name.to_string(), api::InTenant { tenant: Some(tenant.to_owned()) });
-    let describe = |grant: &api::AclGrant| format!("the bucket's ACL gives {} to {}", grant.permission, grant.grantee);
-    Ok(gateway.admin.call(request).await?.grants.iter().map(describe).collect())
+pub fn acl_grants(acl: &api::BucketAcl) -> Vec<String> {
+    acl.grants.iter().map(|grant| format!("the bucket's ACL gives {} to {}", grant.permission, grant.grantee)).collect()
 }

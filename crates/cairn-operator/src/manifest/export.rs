@@ -22,9 +22,9 @@ use super::run::Tenant;
 use super::schema::Schema;
 use super::{CONCURRENCY, DEFAULT_KEY, DEFAULT_TENANT, NOT_EXPORTED, SKIP, user_path};
 use crate::bucket::{BucketSpec, GROUP, ObjectOwnership, Prefix, User};
-use crate::configuration::{Target, digest, stored};
+use crate::configuration::{digest, stored};
 use crate::credentials::check_user_name;
-use crate::gateway::{Access, Field, Gateway, GatewayError, GatewayResult, Key, Permissions};
+use crate::gateway::{Access, Documents, Field, Gateway, GatewayError, GatewayResult, Key, Permissions};
 use crate::settings::{LOCKING, quota_field, retention_field};
 
 /// The manifests of some buckets. Its JSON is a Kubernetes List.
@@ -139,9 +139,14 @@ impl Exporter<'_> {
         let failed = |error: GatewayError| api::Failure::new(api::FailureCode::Unavailable, format!("tenant {name}: {error}"));
         let tenant = Tenant::read(self.gateway, name).await.map_err(failed)?;
         let clients = Clients::read(self.gateway, name).await.map_err(failed)?;
+        let mut listed = BTreeMap::new();
+        if names.is_empty() && !buckets.is_empty() {
+            listed = self.gateway.listed_documents(name).await.map_err(failed)?;
+        }
         let mut resources = Vec::new();
         for bucket in &buckets {
-            resources.push(self.bucket(bucket, found.state, tenant.keys_of(&bucket.name), &clients).await.map_err(failed)?);
+            let resource = self.bucket(bucket, listed.remove(&bucket.name), found.state, tenant.keys_of(&bucket.name), &clients);
+            resources.push(resource.await.map_err(failed)?);
         }
         if let Some(first) = resources.first_mut() {
             first.omitted.extend(clients.of_all_buckets);
@@ -149,9 +154,11 @@ impl Exporter<'_> {
         Ok(resources)
     }
 
+    /// It reads the bucket's documents unless they are `listed`.
     async fn bucket(
         &self,
         bucket: &api::Bucket,
+        listed: Option<Documents>,
         state: api::TenantState,
         issued: &[Key],
         clients: &Clients,
@@ -161,8 +168,11 @@ impl Exporter<'_> {
             return Err(GatewayError::Other(problem.clone()));
         }
         let name: BucketName = bucket.name.parse().map_err(|error| GatewayError::Other(format!("{error}")))?;
-        let target = Target { gateway: self.gateway, tenant: &bucket.tenant, name: &name };
-        let (mut spec, inexact) = self.fields(target).await?;
+        let Documents { fields, policy, block, acl } = match listed {
+            Some(documents) => documents,
+            None => self.gateway.documents(&bucket.tenant, &name).await?,
+        };
+        let (mut spec, inexact) = self.fields(fields)?;
         let mut omitted = Vec::new();
         let mut not_exported: Vec<String> = inexact.iter().map(|(field, _)| field.name().to_owned()).collect();
         for (field, text) in &inexact {
@@ -183,12 +193,13 @@ impl Exporter<'_> {
                 spec.locking_default_retention = Some(false);
             }
         }
-        let policy = self.gateway.policy(&bucket.tenant, &name).await?;
-        let level = api::BlockLevel { tenant: Some(bucket.tenant.clone()), bucket: Some(bucket.name.clone()) };
-        let block = self.gateway.admin.call(endpoints::GetPublicAccessBlock(level)).await?.effective;
         omitted.extend(self.settings_without_field(bucket, state, policy.as_deref(), block));
         if spec.enables_acls() {
-            omitted.extend(acl_grants(target).await?);
+            let acl = match acl {
+                Some(acl) => acl,
+                None => self.gateway.acl(&bucket.tenant, &name).await?,
+            };
+            omitted.extend(acl_grants(&acl));
         }
         let restrictions = Restrictions {
             bucket: &bucket.name,
@@ -243,11 +254,10 @@ impl Exporter<'_> {
     }
 
     /// Returns a spec with the bucket's configurations, and the documents that no field can express.
-    async fn fields(&self, target: Target<'_>) -> GatewayResult<(BucketSpec, Vec<(Field, String)>)> {
+    fn fields(&self, documents: Vec<(Field, String)>) -> GatewayResult<(BucketSpec, Vec<(Field, String)>)> {
         let mut fields = json!({});
         let mut inexact = Vec::new();
-        for field in Field::ALL {
-            let Some(text) = self.gateway.configuration(target.tenant, target.name, field).await? else { continue };
+        for (field, text) in documents {
             let is_valid = |value: &serde_json::Value| self.schema.check(&mut json!({ field.name(): value })).is_empty();
             match stored::field_value(field, &text).filter(is_valid) {
                 Some(value) => fields[field.name()] = value,
