@@ -43,6 +43,9 @@ crate::endpoint::endpoints! {
     /// Compare a manifest's access key with the store, without changing anything.
     CheckDeclaredKey body(Credentials) -> DeclaredKey, outage: Unaffected = get_by_post("/v1/declared-keys/check");
 
+    /// Select those of some access keys that a manifest has created, without changing anything.
+    FindIssuedKeys body(AccessKeyIds) -> AccessKeyIds, outage: Unaffected = get_by_post("/v1/declared-keys/issued");
+
     /// Import a manifest's access key, unless the store has it. It fails with `InUse` if the key was declared and then deleted.
     DeclareKey body(NewKey) -> Empty, outage: Unaffected
         = post("/v1/declared-keys", "declare a key").fails(&[NotFound, Exists, InUse]);
@@ -144,6 +147,14 @@ pub struct DeclaredUsers {
     /// Up to 256 users who have had a key, with `""` for the default user. If absent, only the tenant is recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<Vec<String>>,
+}
+
+/// Some access keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AccessKeyIds {
+    /// Their IDs.
+    pub access_key_ids: Vec<String>,
 }
 
 /// What the store knows of an access key in a manifest.

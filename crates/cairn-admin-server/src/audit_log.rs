@@ -333,7 +333,7 @@ mod tests {
         for methods in document["paths"].as_object().unwrap().values() {
             for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {
                 // A query with a body is not a mutation.
-                if ["previewLifecycle", "traceRequests", "checkBucketSettings", "checkDeclaredKey"]
+                if ["previewLifecycle", "traceRequests", "checkBucketSettings", "checkDeclaredKey", "findIssuedKeys"]
                     .iter()
                     .any(|id| operation["operationId"] == *id)
                 {

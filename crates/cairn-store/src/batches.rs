@@ -51,6 +51,15 @@ impl Store {
         self.look_up(ids, query, value).await?.into_iter().map(|(id, bytes)| Ok((id, T::decode(&bytes)?))).collect()
     }
 
+    /// The store setting with each of these names, or `None`.
+    pub(crate) async fn named_settings<T: Registered<OfStore>>(&self, names: &[String]) -> StoreResult<Vec<Option<T>>> {
+        let indexes: Vec<_> = (0..names.len()).collect();
+        let query = |index: usize| Query::StoreSetting(StoreSettingName { kind: T::KIND.number, name: names[index].clone() });
+        let value = |result| if let QueryResult::StoreSetting(found) = result { found } else { None };
+        let found = self.look_up(&indexes, query, value).await?;
+        indexes.iter().map(|index| Ok(found.get(index).map(T::decode).transpose()?)).collect()
+    }
+
     pub(crate) async fn bucket_ids(&self, tenants: &[TenantId]) -> StoreResult<BTreeMap<TenantId, Vec<BucketId>>> {
         let value = |result| if let QueryResult::BucketIds(found) = result { Some(found) } else { None };
         self.look_up(tenants, Query::BucketIds, value).await

@@ -64,6 +64,7 @@ CALLS = [
     Call("DELETE keys/$key"),
     Call("POST declared-keys", {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),
+    Call("POST declared-keys/issued", {"accessKeyIds": [DECLARED["accessKeyId"]]}),
     Call("POST iam/users", {"name": "$run"}),
     Call("GET iam/users/$run"),
     Call("POST iam/users/$run/check", {"enabled": False}),

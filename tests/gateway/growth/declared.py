@@ -104,6 +104,7 @@ CALLS = [
     Call(f"DELETE buckets/declared?{OWN}"),
     Call("POST declared-keys", TENANT | {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),
+    Call("POST declared-keys/issued", {"accessKeyIds": [DECLARED["accessKeyId"]]}),
     Call(f"POST buckets/data/lifecycle-preview?{OWN}", {}),
     Call(f"POST buckets/data/expire?{OWN}", {"noncurrentVersions": True, "uploads": True}),
     Call(f"POST buckets/data/limits?{OWN}", {"requestsPerSecond": 1000}),

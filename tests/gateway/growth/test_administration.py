@@ -68,6 +68,8 @@ def test_the_pages_of_a_tenant_with_many_buckets_accounts_and_keys(administrator
     for page in ["buckets", "keys", "usage", "usage/limits"]:
         cost = cost_of(administrator, lambda page=page: administrator.open(f"/{page}?tenant={own['tenant']}"))
         assert 10 < cost.statements < BUCKETS, page
+    export = cost_of(administrator, lambda: administrator.run(f"admin export --tenant {own['tenant']}"))
+    assert export.statements < 2 * BUCKETS
 
 
 def test_the_status_and_the_usage_cover_the_last_tenant(administrator: Administrator) -> None:

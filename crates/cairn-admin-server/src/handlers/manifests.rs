@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use cairn_admin_api::{AccessKeyIds, DeclaredBucket, DeclaredName, InTenant, List};
 use cairn_admin_api::{
     AclGrant, AppliedField, AppliedFields, BucketAcl, Credentials, DeclaredKey, Empty, S3Endpoint, UNFINISHED, endpoints,
 };
-use cairn_admin_api::{DeclaredBucket, DeclaredName, InTenant, List};
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
 use cairn_store::directory::find_tenant;
 use cairn_types::BucketName;
@@ -68,6 +68,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             acl(&find(context.services()?, query.tenant.as_deref(), &name).await?)
         })
         .on(async |context, endpoints::CheckDeclaredKey(body)| check_key(context.services()?, &body).await)
+        .on(async |context, endpoints::FindIssuedKeys(body)| {
+            Ok(AccessKeyIds { access_key_ids: context.services()?.directory.issued_keys(&body.access_key_ids).await? })
+        })
         .on(async |context, endpoints::DeclareKey(body)| {
             let services = context.services()?;
             let request = keys::key_request(services, body).await?;

@@ -116,6 +116,7 @@ fn only_requests_reject_unknown_fields() {
             "NewJobRate",
             "AppliedField",
             "DeclaredUsers",
+            "AccessKeyIds",
             "PlannedSettings",
             "AdoptTenant",
             "TenantQuota",

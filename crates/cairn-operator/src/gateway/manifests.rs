@@ -1,6 +1,6 @@
 //! The admin API requests that only manifests need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_admin_api::{self as api, FailureCode, NewKey, endpoints};
 use cairn_types::BucketName;
@@ -12,6 +12,8 @@ use crate::configuration::Applied;
 
 /// The kind of bucket configuration that holds the policy.
 const POLICY: &str = "policy";
+/// So many of the longest access key IDs fit in a request's body.
+const IDS_AT_ONCE: usize = 200;
 
 /// What an export needs of a bucket besides its entry in the list of buckets.
 pub struct Documents {
@@ -146,9 +148,28 @@ impl Gateway {
         })
     }
 
-    /// Whether a manifest has created the key. In store format 5, its issuer is only a description, which an administrator can
-    /// choose.
-    pub(crate) async fn is_issued(&self, id: &str) -> GatewayResult<bool> {
+    /// Those of these keys that a manifest has created. In store format 5, a key's issuer is only a description, which an
+    /// administrator can choose.
+    pub(crate) async fn issued(&self, ids: &[String]) -> GatewayResult<BTreeSet<String>> {
+        let mut issued = BTreeSet::<String>::new();
+        for batch in ids.chunks(IDS_AT_ONCE) {
+            match self.admin.call(endpoints::FindIssuedKeys(api::AccessKeyIds { access_key_ids: batch.to_vec() })).await {
+                Ok(found) => issued.extend(found.access_key_ids),
+                Err(failure) if failure.code == FailureCode::UnknownPath => {
+                    for id in batch {
+                        if self.is_issued(id).await? {
+                            issued.insert(id.clone());
+                        }
+                    }
+                }
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+        Ok(issued)
+    }
+
+    /// Like [`Self::issued`], for one key and a gateway of the previous release (U3).
+    async fn is_issued(&self, id: &str) -> GatewayResult<bool> {
         let credentials = Credentials { access_key_id: id.to_owned(), secret_access_key: "not-compared".to_owned() };
         let found = self.admin.call(endpoints::CheckDeclaredKey((&credentials).into())).await?;
         Ok(found.was_declared && !found.was_adopted)

@@ -69,14 +69,17 @@ impl Tenant {
         Self::read_for(gateway, name, |_| true).await
     }
 
-    /// Leaves out the keys of other buckets, because each key costs a request.
+    /// Leaves out the keys of other buckets, which then need no check.
     async fn read_for(gateway: &Gateway, name: &str, is_wanted: impl Fn(&str) -> bool) -> GatewayResult<Self> {
         let Some(found) = gateway.tenant(name).await? else { return Ok(Self::default()) };
+        let mut wanted = gateway.keys(name, sentences::MANIFEST).await?;
+        wanted.retain(|key| holder(key).is_some_and(|holder| is_wanted(holder.bucket)));
+        let ids: Vec<String> = wanted.iter().map(|key| key.access_key_id.clone()).collect();
+        let issued = gateway.issued(&ids).await?;
         let mut keys = BTreeMap::<_, Vec<_>>::new();
-        for key in gateway.keys(name, sentences::MANIFEST).await? {
+        for key in wanted {
             if let Some(bucket) = holder(&key).map(|holder| holder.bucket.to_owned())
-                && is_wanted(&bucket)
-                && gateway.is_issued(&key.access_key_id).await?
+                && issued.contains(&key.access_key_id)
             {
                 keys.entry(bucket).or_default().push(key);
             }

@@ -41,6 +41,14 @@ impl Directory {
         })
     }
 
+    /// Those of these access key IDs that a manifest has declared before their key existed.
+    pub async fn issued_keys(&self, ids: &[String]) -> AdministrationResult<Vec<String>> {
+        let records = self.store.named_settings::<DeclaredKeyRecord>(ids).await?;
+        let issued =
+            ids.iter().zip(records).filter(|(_, record)| record.is_some_and(|found| found != DeclaredKeyRecord::ADOPTED));
+        Ok(issued.map(|(id, _)| id.clone()).collect())
+    }
+
     /// Records the ID of the request's credentials, and imports them unless the store has them. It refuses a recorded ID whose
     /// key is gone. An existing key stays as it is.
     pub async fn declare_key(&self, author: &Author, request: KeyRequest, actor: &Actor) -> AdministrationResult<()> {
