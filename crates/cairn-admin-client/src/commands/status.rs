@@ -287,12 +287,12 @@ impl Traffic {
         let rate = |total: u64| total.saturating_mul(1000).div_ceil(self.sample_ms.max(1));
         let TraceCounts { requests, errors, received_bytes, sent_bytes, .. } = self.counts;
         format!(
-            "{}, {}, {}/s in, {}/s out (a sample of {} s on {})\n{}",
+            "{}, {}, {}/s in, {}/s out (a sample of {:.1} s on {})\n{}",
             count(rate(requests), "request/s", "requests/s"),
             count(rate(errors), "error/s", "errors/s"),
             bytes(rate(received_bytes)),
             bytes(rate(sent_bytes)),
-            (self.sample_ms + 500) / 1000,
+            Duration::from_millis(self.sample_ms).as_secs_f64(),
             count(self.gateways.len() as u64, "gateway", "gateways"),
             self.warnings.join("\n")
         )

@@ -102,10 +102,8 @@ fn pause_of(filter: &TraceFilter, is_relayed: bool, is_first: bool, is_last: boo
     if is_relayed && (is_first || is_last) {
         // The other gateways need a round to join the trace, and one to report its end.
         Some(INTERVAL + PAUSE)
-    } else if !is_first {
+    } else if !is_first || filter.is_sample {
         Some(PAUSE)
-    } else if filter.is_sample {
-        Some(INTERVAL)
     } else {
         None
     }

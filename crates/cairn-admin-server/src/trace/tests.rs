@@ -174,3 +174,10 @@ async fn a_sample_has_the_rate_of_all_gateways_whenever_their_rounds_start() {
         assert_eq!(cluster.stored_batches().await, 0);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_without_others_takes_a_shorter_sample() {
+    let gateway = Tracer::new("only".to_owned(), None, Environment::real().random);
+    let filter = TraceFilter::new(TraceQuery { summary: true, last: true, ..TraceQuery::default() }, None, false).unwrap();
+    assert_eq!(gateway.read(filter, None, true).await.unwrap().sample_ms, Some(500));
+}
