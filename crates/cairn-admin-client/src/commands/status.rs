@@ -13,6 +13,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::output::Output;
+use crate::progress::Progress;
 use crate::render::facts::Facts;
 use crate::render::{bytes, count, verdict};
 use crate::{Client, ClientResult};
@@ -83,7 +84,8 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
             in_time(latest_backup(client)),
         ))
     };
-    let (status, checks) = tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks))?;
+    let both = async { tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks)) };
+    let (status, checks) = Progress::during(output, "Checking the store, and sampling its traffic.", Box::pin(both)).await?;
     let (weak_points, usage, traffic, upgrade, of_services, warnings, backup) = checks;
     let reasons = status.weak_points(weak_points.as_ref().ok().map(|found| found.reasons.clone()));
     let has_weak_points = reasons.as_ref().map(|reasons| !reasons.is_empty());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::output::Output;
+use crate::progress::Progress;
 use crate::render::{UNKNOWN, bytes, count, count_and_size, number, rest_unknown, row, table, unknown};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{
@@ -42,7 +43,7 @@ pub struct UsageReport {
 
 /// Prints the usage of one tenant, or of all.
 pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> ClientResult<()> {
-    let report = fetch(client, tenant).await?;
+    let report = Progress::during(output, "Reading the usage of the buckets.", Box::pin(fetch(client, tenant))).await?;
     output.result(&report, || text(&report))?;
     if report.usage.total_bytes > 0 {
         output.remark("`--bucket NAME` shows which prefixes of a bucket use its space.");

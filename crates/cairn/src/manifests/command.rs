@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::arguments::{Confirmation, NOT_APPLIED};
 use cairn_admin_client::output::Output;
-use cairn_admin_client::{Client, ClientResult, count, number};
+use cairn_admin_client::{Client, ClientResult, Progress, count, number};
 use cairn_operator::Gateway;
 use cairn_operator::manifest::{self, Mode, Outcome};
 use clap::Args;
@@ -114,7 +114,9 @@ pub async fn apply(client: Client, output: Output, options: ApplyOptions, data: 
 }
 
 pub async fn export(client: Client, output: Output, options: ExportOptions) -> ClientResult<()> {
-    let export = manifest::export(&Gateway::without_probes(client), options.tenant.as_deref(), &options.buckets).await?;
+    let gateway = Gateway::without_probes(client);
+    let work = Box::pin(manifest::export(&gateway, options.tenant.as_deref(), &options.buckets));
+    let export = Progress::during(output, "Reading the buckets.", work).await?;
     let text = export.to_yaml().map_err(|error| Failure::new(FailureCode::Internal, error))?;
     for warning in export.warnings() {
         output.warning(&warning);
