@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::bodies::{Body, Comparer, Finding, Piece};
-use super::objects::{AuditPosition, PARTS_PAGE, VersionScan, problem_of, stored_bytes, worst_loss};
+use super::objects::{AuditPosition, PARTS_PAGE, VERSIONS_PAGE, VersionScan, problem_of, stored_bytes, worst_loss};
 
 /// The page size for buckets. Usually the first one has the next version.
 const BUCKETS_PAGE: u32 = 4;
@@ -186,6 +186,7 @@ impl DataScan<'_> {
     /// Scans until about `deadline`. Returns the rest of the range, or `None` at its end.
     pub async fn run(&self, mut range: Versions, deadline: Instant) -> Result<Option<Versions>, JobError> {
         self.scan.storage.replicator().refresh_incarnations().await?;
+        let mut since_pause = 0;
         while let Some(page) = self.page(&range).await? {
             let bucket = self.scan.query(|catalog| catalog.bucket(page.bucket)).await?;
             let import = bucket.as_ref().and_then(|bucket| bucket.config.get::<ImportRecord>().ok().flatten());
@@ -210,8 +211,12 @@ impl DataScan<'_> {
                     return Ok(Some(range));
                 }
             }
-            // Leaves catalog capacity for clients.
-            tokio::time::sleep(self.scan.config.listed_pause).await;
+            // Leaves catalog capacity for clients. The short pages of small buckets share a pause.
+            since_pause += page.versions.len();
+            if since_pause >= VERSIONS_PAGE as usize {
+                since_pause = 0;
+                tokio::time::sleep(self.scan.config.listed_pause).await;
+            }
         }
         Ok(None)
     }

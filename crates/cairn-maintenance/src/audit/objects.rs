@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::{ContentFindings, DAMAGED_LISTED_MAX, DamagedVersion, ObjectFindings};
 
 /// The page size for versions.
-const VERSIONS_PAGE: u32 = 500;
+pub(super) const VERSIONS_PAGE: u32 = 500;
 /// The concurrent lookups in PostgreSQL, whose backend combines them into four statements.
 const SHARED_LOOKUPS: usize = 128;
 /// The page size for parts.
