@@ -12,8 +12,9 @@ use cairn_config::escape;
 use cairn_policy::{Policy, PolicyKind};
 use cairn_types::BucketName;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::restrictions::Restrictions;
 use super::access::{Clients, acl_grants};
@@ -110,18 +111,23 @@ pub async fn export(gateway: &Gateway, tenant: Option<&str>, names: &[String]) -
     let (bound, mut tenants): (Vec<_>, Vec<_>) = tenants.into_iter().partition(|tenant| tenant.uid.is_some());
     tenants.sort_by(|first, second| first.name.cmp(&second.name));
     let domains = admin.list(endpoints::ListDomains(api::Page::default())).await?;
-    let exporter =
-        Exporter { gateway, schema: Schema::new(), with_domain: domains.into_iter().map(|domain| domain.alias).collect() };
+    let with_domain = domains.into_iter().map(|domain| domain.alias).collect();
+    let exporter = Exporter { gateway, schema: Schema::new(), with_domain, values: Mutex::default() };
     let exports: Vec<_> = tenants.iter().map(|tenant| exporter.tenant(tenant, names)).collect();
     let items = stream::iter(exports).buffered(CONCURRENCY).try_concat().await?;
     Ok(Export { api_version: "v1", kind: "List", items, skipped_tenants: bound.into_iter().map(|tenant| tenant.name).collect() })
 }
+
+/// The value of a field by the field's name and its document. `None` if the field cannot express the document.
+type FieldValues = BTreeMap<(&'static str, String), Option<Value>>;
 
 struct Exporter<'a> {
     gateway: &'a Gateway,
     schema: Schema,
     /// The aliases of the buckets that have a custom domain.
     with_domain: BTreeSet<String>,
+    /// Converting a document is slow, and buckets often have equal ones.
+    values: Mutex<FieldValues>,
 }
 
 impl Exporter<'_> {
@@ -258,8 +264,10 @@ impl Exporter<'_> {
         let mut fields = json!({});
         let mut inexact = Vec::new();
         for (field, text) in documents {
-            let is_valid = |value: &serde_json::Value| self.schema.check(&mut json!({ field.name(): value })).is_empty();
-            match stored::field_value(field, &text).filter(is_valid) {
+            let is_valid = |value: &Value| self.schema.check(&mut json!({ field.name(): value })).is_empty();
+            let convert = || stored::field_value(field, &text).filter(is_valid);
+            let converted = self.values.lock().entry((field.name(), text.clone())).or_insert_with(convert).clone();
+            match converted {
                 Some(value) => fields[field.name()] = value,
                 None => inexact.push((field, text)),
             }
