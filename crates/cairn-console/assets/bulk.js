@@ -1,6 +1,6 @@
 // Runs the dialog of an operation on the selection. It previews the operation first, and then sends one step after another.
 //
-// data-bulk           the dialog; its form has the page's folder in data-prefix
+// data-bulk           the dialog; its form has the page's folder in data-prefix, or the page's object in data-object
 // data-apply          the button that starts the operation, once a preview has found something to do
 // data-awaits-input   the form has no preview until the user changes a field
 // data-unpreviewed    a field that does not affect the preview
@@ -37,6 +37,7 @@ class Operation {
     // The names are percent-encoded in the page, because HTML does not preserve line endings.
     const boxes = /** @type {NodeListOf<HTMLInputElement>} */ (document.querySelectorAll("#listing tbody :checked"));
     this.selection = [...boxes].map((box) => [box.name, decodeURIComponent(box.value)]);
+    if (this.form.dataset.object) this.selection.push(["object", decodeURIComponent(this.form.dataset.object)]);
     this.selection.push(["prefix", decodeURIComponent(this.form.dataset.prefix ?? "")]);
     this.form.oninput = ({ target }) => {
       if (target instanceof HTMLElement && !target.closest("[data-unpreviewed]")) this.preview(TYPING_PAUSE_MS);

@@ -153,6 +153,51 @@ class Undo(BrowserTest):
         self.save("Close")
         self.save("Delete bucket", confirm=True)
 
+    def test_only_an_administrator_rewinds_a_bucket_without_versioning(self) -> None:
+        gateway, url = self.gateway, "/admin/buckets/default/plain"
+        bodies = {"d/deleted": bytes(range(256)) * 1024, "d/overwritten": b"good"}
+        gateway.bucket("plain")
+        gateway.admin("bucket", "set", "plain", "--undo-period=1d")
+        for key, body in bodies.items():
+            gateway.put("plain", key, body=body)
+        # The form has whole seconds.
+        time.sleep(1.1)
+        before = datetime.now(ZoneInfo(self.time_zone))
+        moment = {"Time to return to": f"{before:%Y-%m-%dT%H:%M:%S}".removesuffix(":00")}
+        gateway.s3.delete_object(Bucket="plain", Key="d/deleted")
+        gateway.put("plain", "d/overwritten", "d/new", body=b"ransom")
+
+        form = {"time": before.isoformat(), "apply": "on"}
+        with_key, reader = Session(gateway, ROOT), gateway.administrator()
+        self.assertNotIn("bulk-rewind", with_key.send("/buckets/plain").text)
+        self.assertIn("versioning is enabled", with_key.send("/buckets/plain/bulk/rewind", form).text)
+        self.assertEqual(400, with_key.send("/buckets/plain/bulk/rewind", form | {"only": "d/deleted"}).status)
+        self.assertNotIn("returned to", with_key.send(f"{url}/bulk/rewind", form).text)
+        self.assertEqual(200, reader.send(f"{url}/open", {}).status)
+        self.assertEqual(403, reader.send(f"{url}/bulk/rewind", form).status)
+        self.assertEqual((["d/new", "d/overwritten"], b"ransom"), (gateway.keys("plain"), gateway.read("plain", "d/overwritten")))
+
+        self.sign_in_as_administrator()
+        self.page.goto(url)
+        self.save("Open for writing")
+        self.page.goto(f"{url}/object?key=d/overwritten")
+        self.click("Rewind")
+        self.fill(moment)
+        self.apply("Rewind", "1 object (4 B) will be", "1 object (4 B) returned")
+        self.assertEqual((["d/new", "d/overwritten"], b"good"), (gateway.keys("plain"), gateway.read("plain", "d/overwritten")))
+        self.undo("1 object (6 B) will be", "1 object (6 B) returned")
+
+        for key in gateway.keys("plain"):
+            gateway.s3.delete_object(Bucket="plain", Key=key)
+        self.page.goto(f"{url}?prefix=d/")
+        self.click("Rewind")
+        self.fill(moment | {"Only this object": "deleted"})
+        self.sees("1 object (")
+        self.fill({"Only this object": ""})
+        self.sees("has every version of that time")
+        self.apply("Rewind", "2 objects (", "KiB) returned")
+        self.assertEqual(bodies, {key: gateway.read("plain", key) for key in gateway.keys("plain")})
+
     def test_a_rewind_is_exact_and_keeps_acls_that_the_key_may_set(self) -> None:
         gateway, s3 = self.gateway, self.gateway.s3
         s3.create_bucket(Bucket="exact", ObjectOwnership="ObjectWriter")

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::{Access, Endpoint, Grant, KeyFilter, KeyOwner, NewKey, Scope, endpoints};
+use cairn_admin_server::console::{Viewer, page_turn};
+use cairn_admin_server::{Authority, Turn};
 use cairn_s3::text::date::iso8601_string;
-use cairn_store::api::AccessKey;
+use cairn_store::api::{AccessKey, Author};
 
 use super::bucket::ManagedBucket;
 use super::{Administrator, PAGE_SIZE};
@@ -73,6 +75,26 @@ impl Administrator<'_> {
             Some(opened) if opened.is(tenant, bucket) => sign_in::attached_key(self.visit, opened).await,
             _ => Ok(None),
         }
+    }
+
+    /// Admits a step of a rewind as the admin API would, in the tenant of the temporary `key`. Returns the author of its changes.
+    pub async fn admit_rewind(&self, key: &AccessKey) -> Outcome<(Author, Turn)> {
+        if !self.administers(&key.tenant_name) {
+            return Err(Problem::forbidden("This needs the session of an administrator of this bucket."));
+        }
+        let turn = page_turn(&self.visit.console.settings.admin, self.address(), &self.viewer).await?;
+        let metering = &self.visit.services()?.metering;
+        let confined_by = (self.authority != Authority::Store).then(|| Arc::clone(metering));
+        if confined_by.is_some() {
+            metering.check_suspension(key.tenant, true).await?;
+        }
+        // The name that the audit log has for the viewer.
+        let name = match &self.viewer {
+            Viewer::Administrator(name) => format!("token console:{name}"),
+            Viewer::Person { id, .. } => id.clone(),
+        };
+        let operation = endpoints::RewindBucket::OPERATION.name;
+        Ok((Author::administrator(operation, confined_by, name, Some(self.visit.address())), turn))
     }
 
     /// Revokes the key that the session had when this request began.

@@ -51,7 +51,7 @@ impl<'a> Address<'a> {
         self.rest == ["upload"]
     }
 
-    /// Whether the request transfers, searches or changes objects. [`route`] serves these with S3 requests, and no admin API.
+    /// Whether the request transfers, searches or changes objects. [`route`] serves these without the admin API.
     pub fn works_on_objects(&self, is_get: bool) -> bool {
         matches!(
             (is_get, self.rest),
@@ -109,6 +109,16 @@ pub async fn route(
     }
     if let Some(data) = data {
         return upload::data(&page.writer().await?, data).await;
+    }
+    // Only an administrator's rewind reaches kept versions (V4), and only in a bucket that is open for writing.
+    if let Some(administrator) = &administrator
+        && page.is_open_for_writing()
+        && matches!((visit.is_get(), segments), (false, ["bulk", "rewind"]))
+    {
+        let mut bucket = page.writer().await?;
+        let (author, turn) = Box::pin(administrator.admit_rewind(&bucket.user.key)).await?;
+        bucket.rewinder = Some(author);
+        return turn.run(Box::pin(bucket.route(segments))).await;
     }
     match (visit.is_get(), segments) {
         (true, ["content" | "zip"]) | (false, ["search"] | ["bulk", "zip"]) => return Box::pin(page.read(segments)).await,

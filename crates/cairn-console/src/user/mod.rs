@@ -25,7 +25,7 @@ use cairn_s3::operation::AsOf;
 use cairn_s3_wire::client::Request;
 use cairn_s3_wire::sigv4;
 use cairn_s3_wire::xml::Element;
-use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning, too_many_uploads};
+use cairn_store::api::{AccessKey, Author, Bucket, PublicAccessBlock, StoreSettings as _, Versioning, too_many_uploads};
 use cairn_types::{BucketName, records};
 use http::{HeaderMap, Method};
 
@@ -55,6 +55,8 @@ pub struct InBucket<'a> {
     pub inherited_block: PublicAccessBlock,
     /// The state that requests about settings read, and on which they make their change conditional.
     as_of: Option<AsOf>,
+    /// The administrator who rewinds the bucket in this request. That rewind goes to the store, and not through S3.
+    pub rewinder: Option<Author>,
 }
 
 impl<'v> User<'v> {
@@ -91,7 +93,7 @@ impl<'v> User<'v> {
         self.visit.services()?.metering.check_suspension(tenant, false).await?;
         let found = Box::pin(self.visit.services()?.read_bucket(&self.key.tenant_name, name, store.bucket(tenant, name))).await?;
         let inherited_block = store.inherited_block(tenant).await?;
-        Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block, as_of: None })
+        Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block, as_of: None, rewinder: None })
     }
 
     /// Finds the bucket of the request's page.

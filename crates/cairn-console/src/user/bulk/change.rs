@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use cairn_admin_api::encode;
 use cairn_s3_wire::client::{self, ErrorResponse};
 use cairn_s3_wire::xml::{Element, leaf, node};
+use cairn_store::api::{Author, StoreError};
 use cairn_store::metering::REFUSAL_AGE_MAX;
+use cairn_store::{RewindOutcome, RewindStep};
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Method, StatusCode};
 
@@ -34,9 +36,8 @@ pub enum Change {
     Refused(StatusCode, &'static str),
     /// Deletes this version of the entry's key, or else the object.
     DeleteVersion(Option<String>),
-    /// Makes the entry's version current again, or adds a delete marker if the entry has no version. The key's newest row must
-    /// still have this sequence number.
-    Rewind(u64),
+    /// Makes the entry's version current again, or deletes the object if the entry has no version.
+    Rewind(Box<RewindStep>),
     /// Aborts the upload that the entry is.
     Abort,
     /// Copies the entry to a key of the destination bucket.
@@ -159,7 +160,10 @@ async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Tas
             let source = CopySource { bucket, key: &entry.key, version: entry.version.as_deref() };
             copy(source, destination, key, existing).await.map(drop)
         }
-        Change::Rewind(newest) => rewind(bucket, entry, *newest).await,
+        Change::Rewind(step) => match &bucket.rewinder {
+            Some(author) => Box::pin(rewind_in_store(bucket, author, step)).await,
+            None => rewind(bucket, entry, step.newest).await,
+        },
         Change::Move(key) => {
             let etag = copy(CopySource { bucket, key: &entry.key, version: None }, destination, key, &Existing::None).await?;
             delete_original(bucket, &entry.key, &etag).await
@@ -236,10 +240,19 @@ async fn rewind(bucket: &InBucket<'_>, Entry { key, version, .. }: &Entry, newes
     }
 }
 
+/// Applies a step of an administrator's rewind. It bypasses S3, because no S3 request reads a kept version (V1).
+async fn rewind_in_store(bucket: &InBucket<'_>, author: &Author, step: &RewindStep) -> Outcome<()> {
+    let found = bucket.found.as_ref().ok_or(StoreError::NoSuchBucket)?;
+    let store = bucket.user.visit.services()?.stores.get(found.id.database())?;
+    match store.rewind_key(found, step.clone(), Some(author)).await? {
+        RewindOutcome::Unchanged | RewindOutcome::Restored | RewindOutcome::Removed => Ok(()),
+        RewindOutcome::Skipped => Err(written_meanwhile()),
+        RewindOutcome::Gone => Err(Problem::new(StatusCode::GONE, "Its version of that time has just been deleted.")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use cairn_store::api::StoreError;
-
     use super::*;
 
     #[test]

@@ -1,7 +1,8 @@
 //! Operations on a selection of any size (ADR 49). A request does one bounded step, and `assets/bulk.js` sends the next.
 //!
 //! A step lists some entries and plans a [`Task`] for each. A preview only counts the tasks. The [`BulkProgress`] travels in the
-//! page, so any gateway can do the next step. It grants nothing, because every task is an S3 request of the user (K4).
+//! page, so any gateway can do the next step. It grants nothing, because every task is an S3 request of the user (K4), or
+//! a step of an administrator's rewind that the store has planned in the same request.
 
 mod change;
 mod occupants;
@@ -58,7 +59,7 @@ enum Effect {
     Changed,
     // A move finds an identical copy at the destination, and only deletes the original.
     Finished,
-    // A rewind adds a delete marker.
+    // A rewind deletes a newer object, which adds a delete marker if the bucket has versioning.
     Hidden,
     // A delete marker is removed.
     Marker,
@@ -106,6 +107,11 @@ struct BulkProgress {
     rewind: Option<(u64, Option<String>)>,
     /// Whether the bucket's history may lack versions that a rewind needs.
     may_be_incomplete: bool,
+    /// For an administrator's rewind to an earlier time, the time from which the bucket has every version. In ISO 8601.
+    complete_since: Option<String>,
+    /// For an administrator's rewind, the number of keys whose version of that time may be gone.
+    #[serde(default)]
+    uncertain: u64,
     /// In Unix milliseconds.
     started: u64,
     /// Whether a step was sent again. The counts then lack what its first attempt has changed.
@@ -273,6 +279,12 @@ fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
     if selection.is_whole && matches!(operation, Operation::Delete | Operation::Copy | Operation::Move | Operation::Rename) {
         return Err(Problem::invalid("Select objects or folders first."));
     }
+    // A deleted object is in no listing, so a rewind also takes a typed name.
+    let only = bucket.fields.exact("only");
+    if operation == Operation::Rewind && selection.is_whole && !only.is_empty() {
+        selection.items = vec![Item { kind, key: format!("{}{only}", selection.base), is_folder: false }];
+        selection.is_whole = false;
+    }
     if operation == Operation::Empty && bucket.offers(Action::ListBucketMultipartUploads, "") {
         let uploads: Vec<_> = selection.items.iter().map(|item| Item { kind: Kind::Uploads, ..item.clone() }).collect();
         selection.items.extend(uploads);
@@ -303,7 +315,7 @@ fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::D
         operation, applies, changes, finished: is_finished,
         next: continues.then(|| json!(progress).to_string()), started: cairn_s3::text::date::iso8601_string(progress.started), link,
         name: bucket.name.to_owned(), url: bucket.url(), folder: selection.base, whole: selection.is_whole, progress,
-        destination: destination.map(transfer::Destination::describe),
+        destination: destination.map(transfer::Destination::describe), uses_kept: bucket.rewinder.is_some(),
         versioned: bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),
     })
 }

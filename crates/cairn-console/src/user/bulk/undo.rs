@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use cairn_config::value::past_time;
 use cairn_policy::Action;
+use cairn_s3::text::date::iso8601_string;
 use cairn_store::api::StoreError;
-use cairn_store::{RewindAction, RewindStep};
+use cairn_store::{RewindAction, RewindReach, RewindScope, RewindStep};
 use cairn_types::WallTime;
 use http::StatusCode;
 
@@ -45,47 +46,56 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
     Ok(tasks)
 }
 
-/// Gives each key of a folder the version that it had at the time in the field `time`, or a delete marker. With `only_starts`, it
-/// fixes which writes count as later than the rewind, and plans nothing.
+/// Gives each key of a folder the state that it had at the time in the field `time`. An administrator can also rewind one object.
+/// With `only_starts`, it fixes which writes count as later than the rewind, and plans nothing.
 pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>> {
     let bucket = step.bucket;
     let progress = &mut step.progress;
     let to = time(bucket, "time")?.ok_or_else(|| Problem::invalid("Enter the time to return to."))?;
-    let whole_folder = if step.selection.is_whole { step.selection.items.first() } else { None };
-    let Some(folder) = whole_folder else {
-        return Err(Problem::invalid("A rewind applies to a whole folder. Clear the selection."));
+    let reach = if bucket.rewinder.is_some() { RewindReach::Kept } else { RewindReach::Listed };
+    let item = match step.selection.items.as_slice() {
+        [item] if step.selection.is_whole || reach == RewindReach::Kept => item,
+        _ => return Err(Problem::invalid("A rewind applies to a whole folder. Clear the selection.")),
     };
-    // This listing only checks that the key may list the folder's versions, because the plan reveals the same (K4).
-    Query { kind: Kind::Versions, prefix: &folder.key, has_folders: false }.page(bucket, None, 1).await?;
+    if reach == RewindReach::Listed {
+        // This listing only checks that the key may list the folder's versions, because the plan reveals the same (K4).
+        Query { kind: Kind::Versions, prefix: &item.key, has_folders: false }.page(bucket, None, 1).await?;
+    }
     let found = bucket.found.as_ref().ok_or(StoreError::NoSuchBucket)?;
     let store = bucket.user.visit.services()?.stores.get(found.id.database())?;
     let now = WallTime(bucket.user.visit.console.now_ms());
-    let mut rewind = store.begin_rewind(found, WallTime(to), &folder.key, now).await?;
-    // Only these two fields are taken from the page's progress. The rest is rebuilt, because the page could send any prefix.
+    let scope = RewindScope { to: WallTime(to), prefix: &item.key, is_one_key: !item.is_folder };
+    let mut rewind = store.begin_rewind(found, scope, reach, now).await?;
+    // Only these three fields are taken from the page's progress. The rest is rebuilt, because the page could send any prefix.
+    rewind.started = progress.started;
     if let Some((sequence, position)) = progress.rewind.take() {
         rewind.sequence = sequence;
         rewind.position = position;
     }
-    let steps = if only_starts { Vec::new() } else { store.plan_rewind(found, &mut rewind, now).await? };
+    let steps = if only_starts { Vec::new() } else { store.plan_rewind(found, &mut rewind, reach, now).await? };
     if rewind.is_finished {
         progress.cursor = step.selection.end();
     }
     progress.may_be_incomplete |= rewind.may_be_incomplete || rewind.uncertain > 0;
+    if reach == RewindReach::Kept {
+        progress.uncertain = progress.uncertain.saturating_add(rewind.uncertain);
+        progress.complete_since = progress.complete_since.take().max(rewind.complete_since.map(iso8601_string));
+    }
     progress.rewind = Some((rewind.sequence, rewind.position));
     Ok(steps.into_iter().map(rewind_task).collect())
 }
 
-fn rewind_task(RewindStep { key, newest, action }: RewindStep) -> Task {
-    let entry = Entry { key: key.to_string(), ..Entry::default() };
-    match action {
+fn rewind_task(step: RewindStep) -> Task {
+    let entry = Entry { key: step.key.to_string(), ..Entry::default() };
+    match &step.action {
         RewindAction::Keep => Task::none(entry, Effect::Unchanged),
         RewindAction::Skip => {
             Task { entry, effect: Effect::Skipped, change: Change::Refused(StatusCode::PRECONDITION_FAILED, WRITTEN_MEANWHILE) }
         }
-        RewindAction::Hide => Task { entry, effect: Effect::Hidden, change: Change::Rewind(newest) },
+        RewindAction::Hide => Task { entry, effect: Effect::Hidden, change: Change::Rewind(Box::new(step)) },
         RewindAction::Restore(version) => {
             let entry = Entry { size: Some(version.length), version: Some(version.version_id.to_string()), ..entry };
-            Task { entry, effect: Effect::Changed, change: Change::Rewind(newest) }
+            Task { entry, effect: Effect::Changed, change: Change::Rewind(Box::new(step)) }
         }
     }
 }
