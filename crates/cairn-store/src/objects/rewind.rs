@@ -156,7 +156,7 @@ impl Store {
         now: WallTime,
     ) -> StoreResult<Rewind> {
         let RewindScope { to, prefix, is_one_key } = scope;
-        self.rewind_basis(bucket, reach).await?;
+        self.check_rewind(bucket, reach).await?;
         if to.0 < bucket.created_ms && !bucket.is_imported() {
             return Err(StoreError::BucketState("the bucket was created after that time, so the rewind would hide every object"));
         }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_catalog::{Completeness, FoundVersion, KeptId, KeptSelection, KeptVersion};
+use cairn_catalog::{FoundVersion, KeptId, KeptSelection, KeptVersion};
 use cairn_types::records::{ImportRecord, LifecycleRecord, VersionRecord, VersionRow};
-use cairn_types::{ObjectKey, VersionId, WallTime};
+use cairn_types::{CatalogTime, ObjectKey, VersionId, WallTime};
 
 use super::{Rewind, RewindAction, RewindReach, RewindStep, metadata_of};
 use crate::api::{Bucket, StoreError, StoreResult, Versioning};
@@ -101,16 +101,14 @@ fn expiry_periods<'a>(bucket: &'a Bucket, prefix: &[u8], day: Duration) -> Store
 }
 
 impl Store {
-    /// Checks that the bucket can be rewound. Returns the times for which it has every version, and whether the rewind may use
-    /// the kept ones.
-    pub(super) async fn rewind_basis(&self, bucket: &Bucket, reach: RewindReach) -> StoreResult<(Completeness, bool)> {
-        let completeness = self.core.query(|catalog| catalog.completeness(bucket.id)).await?;
+    /// Checks that the bucket can be rewound, and returns whether the rewind may use kept versions.
+    pub(super) async fn check_rewind(&self, bucket: &Bucket, reach: RewindReach) -> StoreResult<bool> {
         let refusal = if reach == RewindReach::Listed {
             Some("a rewind with an access key needs a bucket whose versioning is enabled")
-        } else if !completeness.is_keeping {
-            Some("a rewind needs a bucket whose versioning is enabled, until the upgrade of the store is finalized")
         } else if self.undo_period(bucket).is_zero() {
             Some("a rewind needs a bucket that has an undo period, or whose versioning is enabled")
+        } else if !self.core.query(|catalog| catalog.completeness(bucket.id)).await?.is_keeping {
+            Some("a rewind needs a bucket whose versioning is enabled, until the upgrade of the store is finalized")
         } else {
             None
         };
@@ -120,7 +118,19 @@ impl Store {
         if bucket.config.get::<ImportRecord>()?.is_some_and(|import| import.phase.is_active()) {
             return Err(StoreError::BucketState("the bucket is being imported; wait for the import"));
         }
-        Ok((completeness, refusal.is_none()))
+        Ok(refusal.is_none())
+    }
+
+    /// The first time from `to` on for which a rewind finds every version. Without `uses_kept`, the kept ones count as missing.
+    /// The result is the same for every key, so it reveals no name.
+    async fn complete_from(&self, bucket: &Bucket, mut to: WallTime, uses_kept: bool, now: WallTime) -> StoreResult<WallTime> {
+        if !uses_kept {
+            let last_first = KeptSelection::RemovedBy(CatalogTime(u64::MAX));
+            let page = self.core.list_kept(bucket.id, &last_first, None).await.map_err(store_error)?;
+            let ends = page.entries.iter().map(|version| version.id.until).filter(|until| *until != KeptId::FOR_EVER);
+            to = ends.chain(page.is_truncated.then_some(now)).fold(to, WallTime::max);
+        }
+        Ok(self.core.query(|catalog| catalog.completeness(bucket.id)).await?.first_from(to, now))
     }
 
     /// Reads the next keys, and the last of them unless they are the final ones.
@@ -128,6 +138,7 @@ impl Store {
         &self,
         bucket: &Bucket,
         rewind: &Rewind,
+        uses_kept: bool,
     ) -> StoreResult<(BTreeMap<ObjectKey, KeyHistory>, Option<ObjectKey>)> {
         let to = WallTime(rewind.to);
         let after: Option<ObjectKey> = rewind.position.as_deref().and_then(|key| key.parse().ok());
@@ -138,7 +149,8 @@ impl Store {
         let mut keys: BTreeMap<_, _> = listed.entries.into_iter().collect();
         let selection = KeptSelection::Keys { prefix: rewind.prefix.clone(), after };
         let mut after = None;
-        loop {
+        let mut has_more = uses_kept;
+        while has_more {
             let page = self.core.list_kept(bucket.id, &selection, after).await.map_err(store_error)?;
             after = page.next_after().map(|last| last.id.clone());
             // The page's last key may have more rows, so only the keys before it are complete.
@@ -147,11 +159,8 @@ impl Store {
             for version in page.entries {
                 keys.entry(version.id.key.clone()).or_default().add_kept(version, to);
             }
-            let Some(last) = &after else { break };
-            if complete.is_some() || end.as_ref().is_some_and(|end| last.key > *end) {
-                end = end.into_iter().chain(complete).min();
-                break;
-            }
+            has_more = complete.is_none() && after.as_ref().is_some_and(|last| end.as_ref().is_none_or(|end| last.key <= *end));
+            end = end.into_iter().chain(complete).min();
         }
         if rewind.is_one_key {
             keys.retain(|key, _| key.as_str() == rewind.prefix);
@@ -170,16 +179,16 @@ impl Store {
         now: WallTime,
     ) -> StoreResult<Vec<RewindStep>> {
         let to = WallTime(rewind.to);
-        let (keys, end) = self.key_histories(bucket, rewind).await?;
+        let uses_kept = self.check_rewind(bucket, reach).await?;
+        let (keys, end) = self.key_histories(bucket, rewind, uses_kept).await?;
         // This is read after the page, so that it accounts for every version that the page lacks.
-        let (completeness, uses_kept) = self.rewind_basis(bucket, reach).await?;
-        let complete_since = completeness.first_from(to.max(WallTime(bucket.created_ms)), now);
+        let complete_since = self.complete_from(bucket, to.max(WallTime(bucket.created_ms)), uses_kept, now).await?;
         rewind.complete_since = Some(complete_since.0).filter(|since| *since > to.0);
         rewind.may_be_incomplete |= rewind.complete_since.is_some();
 
         // A version that was current at `to` became noncurrent later. It can have expired only if a rule's period has passed
         // since then. While versions are kept, the completeness already covers that.
-        let is_exact = completeness.is_keeping && rewind.complete_since.is_none();
+        let is_exact = uses_kept && rewind.complete_since.is_none();
         let periods = expiry_periods(bucket, rewind.prefix.as_bytes(), self.core.config.lifecycle.day.length())?;
         rewind.may_be_incomplete |= !is_exact && periods.iter().any(|(_, period)| now.since(to) >= *period);
 
@@ -192,10 +201,10 @@ impl Store {
             // The wanted version may also be gone if its successor is a `null` version, which replaces an earlier `null` version.
             let may_be_gone = history.successor.is_some_and(|(id, since)| id == VersionId::Null || has_expired(since));
             let is_kept = matches!(history.wanted, Some((_, Some(_))));
-            let is_uncertain = if is_kept { !uses_kept } else { may_be_gone && !is_exact };
+            let is_uncertain = may_be_gone && !is_kept && !is_exact;
             rewind.uncertain += u64::from(is_uncertain);
             // Without versioning, a guess would replace the only version that the key has.
-            if is_uncertain && (is_kept || bucket.versioning != Versioning::Enabled) {
+            if is_uncertain && bucket.versioning != Versioning::Enabled {
                 history.wanted = history.newest.clone().map(|row| (row, None));
             }
             steps.extend(history.step(key, rewind));
