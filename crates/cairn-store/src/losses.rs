@@ -18,6 +18,7 @@ use cairn_catalog::state::tables::{
 };
 use cairn_catalog::state::{extents_of, upload_id};
 use cairn_catalog::{CatalogError, CatalogResult, FoundBlob, ImportRows, ImportedRow, InlineBody, ListRows};
+use cairn_catalog::{KeptId, KeptSelection, ListKept};
 use cairn_mutation::{Rule, holds};
 use cairn_replica::catalog_port::{Blob, PortError, with_timeout};
 use cairn_replica::previews::LostBlobs;
@@ -284,6 +285,34 @@ impl Store {
             None => next_stage.map(|stage| Cursor { stage, after: None }),
         };
         Ok((unreadable, next))
+    }
+
+    /// Whether a kept version has a chunk that is known to be lost. A rewind must leave it out, because the census may have ended
+    /// that loss for good (B15).
+    pub async fn has_lost_chunk(&self, bucket: BucketId, kept: &KeptId) -> StoreResult<bool> {
+        let core = &*self.core;
+        let known = core.replicator.losses().await.map_err(unavailable)?;
+        if known.is_empty() {
+            return Ok(false);
+        }
+        let losses: Losses = known.into_keys().map(|chunk| (chunk, KnownLoss::Lost)).collect();
+        // A key's newer versions come first, so this position is just before the version.
+        let removed = cairn_types::CatalogTime(u64::MAX);
+        let after = Some(KeptId { key: kept.key.clone(), sequence: kept.sequence + 1, until: KeptId::FOR_EVER, removed });
+        let request = ListKept { bucket, selection: KeptSelection::Keys { prefix: String::new(), after: None }, after, limit: 1 };
+        let page = core.query(|catalog| catalog.list_kept(request.clone())).await?;
+        let row = page.entries.into_iter().find(|found| found.id.sequence == kept.sequence).map(|found| found.row);
+        let Some(VersionRow::Version(version)) = row else { return Ok(false) };
+        let classifier = Classifier { core, losses: &losses, rows: core.replicator.lost_rows().await.map_err(unavailable)? };
+        let bodies = if let Body::Manifest { id, .. } = version.details.body {
+            classifier.unreadable_parts(id).await?.0
+        } else {
+            let extents = extents_of(version.details.body, version.summary.length);
+            let blobs = classifier.blobs_of(extents.iter().collect()).await?;
+            let digests = Digests { etag: version.summary.etag, checksum: None };
+            vec![StoredBody { digests, name: WHOLE_OBJECT, pieces: pieces(&extents, &blobs) }]
+        };
+        Ok(bodies.iter().any(|body| classifier.worst(body) == Condition::Lost))
     }
 
     /// Accepts every chunk and inline body that is lost now, and returns their amount. A dry run only counts them.

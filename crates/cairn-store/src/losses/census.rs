@@ -9,22 +9,27 @@
 //! its reference count, the blob had no other extents. A new extent always lies within an extent that a version already has, so a
 //! chunk that none of the found extents needs is never needed again.
 //!
+//! The extents of kept versions count as references, but need nothing. A rewind leaves out a kept version that has lost data.
+//!
 //! For each loss, the job remembers one row that needs the lost data, its *owner*. While the owners exist, the job reads only
 //! them instead of scanning (ADR 96).
 
 mod progress;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::notes::NoteAccess;
-use cairn_catalog::state::tables::{ABANDONED, PARTS};
+use cairn_catalog::state::tables::{ABANDONED, KEPT, PARTS};
 use cairn_catalog::state::{Query, QueryResult, Table};
-use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, InlineBody, ListRows, with_timeout};
+use cairn_catalog::{
+    CatalogError, CatalogFuture, CatalogResult, InlineBody, ListRows, ManifestParts, ManifestPosition, with_timeout,
+};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
 use cairn_replica::checkpoint::Checkpoint;
-use cairn_types::records::{Extent, InlineId};
+use cairn_types::records::{Extent, InlineId, ManifestId};
 use tokio::time::Instant;
 
 use self::progress::{CensusOutcome, CensusProgress, NOTE, Phase, RunningCensus, SCANNED, extents_in};
@@ -321,7 +326,12 @@ impl CensusReader {
                 running.add(row.table, &key, &value)?;
             }
         }
-        let outcome = self.evaluate(&running, &known.losses).await?;
+        // The parts also stay when their version is deleted and kept.
+        running.table = SCANNED.len() - 1;
+        while has_parts && running.table() == Some(KEPT) {
+            self.read_page(&mut running, KEPT).await?;
+        }
+        let outcome = self.evaluate(&mut running, &known.losses).await?;
         let is_conclusive = outcome.is_conclusive(&running.first, &known.rows.bodies);
         Ok(if is_conclusive { Some(outcome) } else { None })
     }
@@ -382,7 +392,17 @@ impl CensusReader {
     }
 
     /// The outcome of the first scan.
-    async fn evaluate(&self, running: &RunningCensus, losses: &Losses) -> CatalogResult<CensusOutcome> {
+    async fn evaluate(&self, running: &mut RunningCensus, losses: &Losses) -> CatalogResult<CensusOutcome> {
+        let manifests: BTreeSet<u64> = running.first.kept.iter().map(|(manifest, _)| *manifest).collect();
+        for id in manifests {
+            let from = ManifestPosition::Ordinal(0);
+            let request = ManifestParts { manifest: ManifestId(id), from, limit: 1, with_content: false };
+            let references = match self.query(self.core.catalog.manifest_parts(request)).await {
+                Err(CatalogError::NoSuchVersion) => 0,
+                page => page?.references,
+            };
+            running.weigh_manifest(id, references);
+        }
         let mut outcome = CensusOutcome::default();
         for (id, body) in &running.first.bodies {
             if let Some(condition) = self.probe(InlineId(*id)).await? {

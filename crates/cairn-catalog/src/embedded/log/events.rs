@@ -34,8 +34,8 @@ pub struct Context {
     pub index: u64,
 }
 
-/// Keys of one table, in any order.
-pub type Keys<'a> = Box<dyn Iterator<Item = Result<Bytes, KeyValueError>> + Send + 'a>;
+/// Keys of one table, in any order. With each comes whether a copy of the catalog must fail if no zone can read the row.
+pub type Keys<'a> = Box<dyn Iterator<Item = Result<(Bytes, bool), KeyValueError>> + Send + 'a>;
 
 /// The state machine that the log replicates.
 pub trait Machine: Send + Sync + 'static {

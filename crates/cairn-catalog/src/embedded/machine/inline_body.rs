@@ -2,49 +2,53 @@
 //!
 //! An inline body never changes, and its ID is never reused. A zone that lags can therefore lack it, but cannot have other bytes.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::ZoneIndex;
 use cairn_types::codec::Record as _;
-use cairn_types::records::{Extent, InlineId, PartRecord, VersionRow};
+use cairn_types::records::{Body, Extent, InlineId, ManifestId, PartRecord, VersionRow};
 
 use super::LogMachine;
 use crate::embedded::keyvalue::{KeyValueError, Snapshot, Table};
 use crate::embedded::log::events::Keys;
-use crate::state::tables::{CURRENT, INLINE, NONCURRENT, PARTS, inline_key};
+use crate::state::tables::{CURRENT, INLINE, KEPT, NONCURRENT, PARTS, inline_key, read_part_key};
 use crate::state::{Query, QueryResult, extents_of};
 use crate::{CatalogError, CatalogResult, InlineBody};
 
-/// The keys of the inline bodies that the versions and parts reference.
+/// The keys of the inline bodies that the versions and parts reference. A body that only kept versions have is not needed (V1).
 pub(super) fn referenced_keys(snapshot: &dyn Snapshot) -> Keys<'_> {
-    let tables = [CURRENT, NONCURRENT, PARTS].map(|table| (table, snapshot.range(table, Unbounded, Unbounded)));
-    Box::new(tables.into_iter().flat_map(|(table, rows)| rows.flat_map(move |row| keys_or_error(table, row))))
+    let tables = [KEPT, CURRENT, NONCURRENT, PARTS].map(|table| (table, snapshot.range(table, Unbounded, Unbounded)));
+    let rows = tables.into_iter().flat_map(|(table, rows)| rows.map(move |row| (table, row)));
+    let mut only_kept = BTreeSet::new();
+    Box::new(rows.flat_map(move |(table, row)| {
+        let stalled = |error: CatalogError| KeyValueError::Stalled { detail: error.to_string() };
+        match row.and_then(|(key, value)| keys_in(table, &key, &value, &mut only_kept).map_err(stalled)) {
+            Ok(keys) => keys.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        }
+    }))
 }
 
-/// The keys that one row references, or the error of reading or decoding it.
-fn keys_or_error(table: Table, row: Result<(Bytes, Bytes), KeyValueError>) -> Vec<Result<Bytes, KeyValueError>> {
-    match row.and_then(|(_, value)| keys_in(table, &value)) {
-        Ok(keys) => keys.into_iter().map(Ok).collect(),
-        Err(error) => vec![Err(error)],
-    }
-}
-
-fn keys_in(table: Table, value: &Bytes) -> Result<Vec<Bytes>, KeyValueError> {
-    let extents = if table == PARTS {
-        PartRecord::decode(value).map(|part| part.extents)
+/// The keys that one row references. `only_kept` has the manifests that only kept versions have referenced so far.
+fn keys_in(table: Table, key: &[u8], value: &Bytes, only_kept: &mut BTreeSet<ManifestId>) -> CatalogResult<Vec<(Bytes, bool)>> {
+    let (extents, is_needed) = if table == PARTS {
+        (PartRecord::decode(value)?.extents, !only_kept.contains(&read_part_key(key)?.0))
     } else {
-        VersionRow::decode(value).map(|row| match row {
-            VersionRow::Version(version) => extents_of(version.details.body, version.summary.length),
-            VersionRow::Marker(_) => Vec::new(),
-        })
+        let VersionRow::Version(version) = VersionRow::decode(value)? else { return Ok(Vec::new()) };
+        if let Body::Manifest { id, .. } = version.details.body {
+            if table == KEPT {
+                only_kept.insert(id);
+            } else {
+                only_kept.remove(&id);
+            }
+        }
+        (extents_of(version.details.body, version.summary.length), table != KEPT)
     };
-    let extents = extents.map_err(|error| KeyValueError::Stalled { detail: error.to_string() })?;
-    Ok(extents
-        .iter()
-        .filter_map(|extent| if let Extent::Inline { id, .. } = extent { Some(inline_key(*id)) } else { None })
-        .collect())
+    let key_of = |extent: &Extent| if let Extent::Inline { id, .. } = extent { Some((inline_key(*id), is_needed)) } else { None };
+    Ok(extents.iter().filter_map(key_of).collect())
 }
 
 impl LogMachine {

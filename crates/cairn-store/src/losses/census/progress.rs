@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use cairn_catalog::notes::{CENSUS, Note};
-use cairn_catalog::state::tables::{self, ABANDONED, CURRENT, INLINE, Migration, NONCURRENT, PARTS, read_due_key, read_part_key};
+use cairn_catalog::state::tables::{
+    self, ABANDONED, CURRENT, INLINE, KEPT, Migration, NONCURRENT, PARTS, read_due_key, read_part_key,
+};
 use cairn_catalog::state::{Table, extents_of};
 use cairn_catalog::{CatalogResult, ListRows};
 use cairn_types::codec::Record as _;
-use cairn_types::records::{BlobRecord, Extent, PartRecord, VersionRow};
+use cairn_types::records::{BlobRecord, Body, Extent, PartRecord, VersionRow};
 use cairn_types::{BlobId, ChunkId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -16,8 +18,9 @@ use crate::losses::{Losses, LostBody};
 
 pub(super) const NOTE: Note<CensusProgress> = CENSUS.json();
 /// The tables that a scan reads to find references. The parts of an abandoned upload or manifest keep their references until they
-/// are reaped, but no client can read them. A scan reads `ABANDONED` first, so that it recognizes those parts.
-pub(super) const SCANNED: [Table; 4] = [ABANDONED, CURRENT, NONCURRENT, PARTS];
+/// are reaped, but no client can read them. A scan reads `ABANDONED` first, so that it recognizes those parts. No client can read
+/// a kept version either (V1). A scan reads `KEPT` last, so that it remembers only the manifests that have lost data.
+pub(super) const SCANNED: [Table; 5] = [ABANDONED, CURRENT, NONCURRENT, PARTS, KEPT];
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CensusProgress {
@@ -100,15 +103,25 @@ impl RunningCensus {
             let (_, owner) = read_due_key(key)?;
             found.abandoned.insert(owner.0);
         }
+        let is_kept = SCANNED[table] == KEPT;
+        if is_kept
+            && let VersionRow::Version(version) = VersionRow::decode(value)?
+            && let Body::Manifest { id, .. } = version.details.body
+            && found.suspects.contains(&id.0)
+        {
+            found.kept.insert((id.0, version.summary.sequence));
+        }
         for (name, extent) in extents_in(SCANNED[table], key, value)? {
-            let is_live = name.owner.is_none_or(|owner| !found.abandoned.contains(&owner));
+            let is_live = !is_kept && name.owner.is_none_or(|owner| !found.abandoned.contains(&owner));
             let row = || RowName { table, key: key.to_vec() };
             match extent {
                 Extent::Blob { id, offset, length } if self.blobs.contains(&id) => {
+                    found.suspects.extend(name.owner);
                     let live_row = if is_live { Some(row()) } else { None };
                     found.references.insert((id, name), Reference { offset, length, live_row });
                 }
                 Extent::Inline { id, length } if is_live && self.bodies.contains(&id.0) => {
+                    found.suspects.extend(name.owner);
                     found.bodies.insert(id.0, NeededBody { bytes: length as u32, row: row() });
                 }
                 _ => {}
@@ -117,11 +130,34 @@ impl RunningCensus {
         Ok(())
     }
 
+    /// Treats a manifest with this many references as abandoned, if the first scan has found as many kept versions of it.
+    pub fn weigh_manifest(&mut self, manifest: u64, references: u64) {
+        let Self { first, second, .. } = self;
+        if first.kept.range((manifest, 0)..=(manifest, u64::MAX)).count() as u64 != references {
+            first.kept.retain(|(other, _)| *other != manifest);
+            return;
+        }
+        for ((_, name), reference) in &mut first.references {
+            reference.live_row.take_if(|_| name.owner == Some(manifest));
+        }
+        let is_part = |row: &RowName| {
+            SCANNED.get(row.table) == Some(&PARTS) && read_part_key(&row.key).is_ok_and(|(owner, _)| owner.0 == manifest)
+        };
+        first.bodies.retain(|_, body| !is_part(&body.row));
+        second.abandoned.insert(manifest);
+        second.suspects.insert(manifest);
+    }
+
     /// Keeps the part of the outcome that the second scan has confirmed.
     pub fn confirm(&mut self) {
         let Self { first, second, outcome, bodies, .. } = self;
         // A body also appears lost if its version was deleted after the first scan, so the second scan must find the version too.
         outcome.lost.retain(|id, _| second.bodies.contains_key(id));
+        // If a kept version was released meanwhile, a version that clients can read may have been counted in its place.
+        if !first.kept.is_subset(&second.kept) {
+            outcome.unneeded.clear();
+            return;
+        }
         // One scan can miss a version that moves, so a body's loss ends only if both scans find no row that needs it.
         outcome.ended.extend(bodies.iter().filter(|id| !first.bodies.contains_key(id) && !second.bodies.contains_key(id)));
         outcome.unneeded.retain(|unneeded| {
@@ -173,6 +209,12 @@ pub(super) struct Found {
     #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
     references: References,
     pub bodies: BTreeMap<u64, NeededBody>,
+    /// The uploads and manifests whose parts may have lost data.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    suspects: BTreeSet<u64>,
+    /// The kept versions of those manifests: the manifest, and the version's sequence number.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept: BTreeSet<(u64, u64)>,
 }
 
 impl Found {
@@ -235,7 +277,7 @@ pub(super) fn extents_in(table: Table, key: &Bytes, value: &Bytes) -> CatalogRes
         let part = PartRecord::decode(value)?;
         let (owner, ..) = read_part_key(key)?;
         (Some(owner.0), part.sequence, part.extents)
-    } else if [CURRENT, NONCURRENT].contains(&table)
+    } else if [CURRENT, NONCURRENT, KEPT].contains(&table)
         && let VersionRow::Version(version) = VersionRow::decode(value)?
     {
         (None, version.summary.sequence, extents_of(version.details.body, version.summary.length))
@@ -248,6 +290,21 @@ pub(super) fn extents_in(table: Table, key: &Bytes, value: &Bytes) -> CatalogRes
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// B15, V1: a lost part is needed only while a version that is not kept shares its manifest.
+    #[test]
+    fn a_manifest_that_only_kept_versions_share_needs_nothing() {
+        for (references, is_kept_still, ends) in [(1, true, true), (2, true, false), (1, false, false)] {
+            let row = RowName { table: 3, key: tables::part_key(cairn_types::records::ManifestId(6), 1).to_vec() };
+            let mut running = RunningCensus { bodies: [5].into(), ..RunningCensus::default() };
+            running.first.bodies.insert(5, NeededBody { bytes: 9, row });
+            running.first.kept.insert((6, 7));
+            running.weigh_manifest(6, references);
+            running.second.kept.extend(is_kept_still.then_some((6, 7)));
+            running.confirm();
+            assert_eq!(running.outcome.ended == [5], ends, "{references} references, kept: {is_kept_still}");
+        }
+    }
 
     #[tokio::test]
     async fn the_note_is_stable() {

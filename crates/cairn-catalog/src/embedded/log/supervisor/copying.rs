@@ -275,7 +275,7 @@ impl<M: Machine> Supervisor<M> {
         let old_state = self.open_old_state(copying).await?;
         let keys = M::referenced_keys(&*view.snapshot);
         for (count, key) in (1_usize..).zip(keys) {
-            let key = match key {
+            let (key, is_needed) = match key {
                 Ok(key) => key,
                 Err(error) => return Ok(Stop::Unreadable(error)),
             };
@@ -287,8 +287,8 @@ impl<M: Machine> Supervisor<M> {
                 };
                 match read {
                     Ok(Some(value)) => writes.push(Write::Put { table, key, value }),
-                    Ok(None) => {}
-                    Err(error) => return Ok(Stop::Unreadable(error)),
+                    Err(error) if is_needed => return Ok(Stop::Unreadable(error)),
+                    Ok(None) | Err(_) => {}
                 }
             }
             if count.is_multiple_of(self.settings.copy_rows) {
