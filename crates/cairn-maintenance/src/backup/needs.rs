@@ -68,7 +68,7 @@ impl Bodies {
     /// The absent bodies of this page's versions whose ETags prove an unverified body. They are then no longer absent.
     pub fn take_proved(&mut self, page: &Page) -> Vec<(InlineId, Bytes)> {
         let mut proved = Vec::new();
-        if self.unverified.is_empty() || !matches!(page.table, tables::CURRENT | tables::NONCURRENT) {
+        if self.unverified.is_empty() || !matches!(page.table, tables::CURRENT | tables::NONCURRENT | tables::KEPT) {
             return proved;
         }
         for (_, value) in &page.rows {
@@ -95,7 +95,7 @@ impl Bodies {
                     continue;
                 }
                 tables::PARTS => PartRecord::decode(value).map_or_default(|part| part.extents),
-                tables::CURRENT | tables::NONCURRENT => match VersionRow::decode(value) {
+                tables::CURRENT | tables::NONCURRENT | tables::KEPT => match VersionRow::decode(value) {
                     Ok(VersionRow::Version(version)) => extents_of(version.details.body, version.summary.length),
                     _ => continue,
                 },
@@ -119,7 +119,8 @@ pub(super) struct Need {
     pub data: BTreeSet<Data>,
 }
 
-/// The objects of one catalog database that need any of this data. Parts that wait to be released belong to no object.
+/// The objects of one catalog database that need any of this data. Parts that wait to be released belong to no object, and
+/// a kept version is none, so data that only those have never fails a backup.
 pub(super) async fn objects_needing(
     destination: &Destination,
     manifest: &Manifest,

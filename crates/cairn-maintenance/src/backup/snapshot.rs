@@ -67,7 +67,10 @@ impl Snapshot {
     /// A page of the rows whose keys are at least `from`.
     pub async fn rows(&mut self, table: Table, from: Vec<u8>) -> CatalogResult<Vec<(Bytes, Bytes)>> {
         if let Self::Postgres(snapshot) = self {
-            let is_small = matches!(table, tables::CURRENT | tables::NONCURRENT | tables::BLOBS | tables::PARTS);
+            let is_small = matches!(
+                table,
+                tables::CURRENT | tables::NONCURRENT | tables::KEPT | tables::KEPT_QUEUE | tables::BLOBS | tables::PARTS
+            );
             let rows = snapshot.rows(table, from, if is_small { SMALL_ROWS } else { LARGE_ROWS }).await;
             if rows.is_err() {
                 *self = Self::Ended;
