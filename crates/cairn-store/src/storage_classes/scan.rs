@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{Note, STORAGE_CLASSES};
-use cairn_catalog::state::tables::{CURRENT, NONCURRENT, read_number};
+use cairn_catalog::state::tables::{CURRENT, KEPT, NONCURRENT, read_number};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, ListRows, ManifestParts, ManifestPosition};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::{PortResult, with_timeout};
@@ -71,12 +71,14 @@ impl ClassProgress {
     }
 }
 
-/// A running scan. It reads the current versions first.
+/// A running scan. It reads the current versions first, and the kept ones last, if a blob may wait for them.
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct ClassPosition {
     layouts: Layouts,
     began: u64,
     is_noncurrent: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_kept: bool,
     after: Option<Vec<u8>>,
     usage: [ClassUsage; CLASSES],
     #[serde(default)]
@@ -237,7 +239,11 @@ impl ClassScan {
         let position = &mut running.position;
         let tally = &running.tally;
         let config = &self.core.config.classes;
-        let table = if position.is_noncurrent { NONCURRENT } else { CURRENT };
+        let table = match (position.is_kept, position.is_noncurrent) {
+            (true, _) => KEPT,
+            (false, true) => NONCURRENT,
+            (false, false) => CURRENT,
+        };
         let request = ListRows { table, after: position.after.clone().map(Bytes::from), limit: config.page };
         let page = self.query(self.core.catalog.rows(request)).await?;
         let mut extents = Vec::new();
@@ -245,10 +251,12 @@ impl ClassScan {
         let bucket_of = |key: &[u8]| read_number(key.get(..8).unwrap_or_default());
         for (key, row) in &page.rows {
             let VersionRow::Version(version) = VersionRow::decode(row)? else { continue };
-            let class = version.summary.storage_class;
+            let class = (!position.is_kept).then_some(version.summary.storage_class);
             let length = version.summary.length;
-            tally.lock().add_version(class, length);
-            position.buckets.add(bucket_of(key)?, class, length);
+            if let Some(class) = class {
+                tally.lock().add_version(class, length);
+                position.buckets.add(bucket_of(key)?, class, length);
+            }
             match version.details.body {
                 _ if position.only_counts => {}
                 Body::Empty => {}
@@ -270,17 +278,22 @@ impl ClassScan {
         self.context.advance(VERSIONS_EXAMINED, page.rows.len() as u64);
         position.after = page.next_after().map(|key| key.to_vec());
         let open_bucket = position.after.as_deref().map(bucket_of).transpose()?;
+        let has_waiting_blobs = tally.lock().has_waiting_blobs();
+        if position.is_kept {
+            return Ok(!page.is_truncated || !has_waiting_blobs);
+        }
         position.buckets.save(&self.core, position.is_noncurrent, open_bucket).await?;
         if page.is_truncated {
             return Ok(false);
         }
-        let is_finished = position.is_noncurrent;
+        let is_finished = position.is_noncurrent && !has_waiting_blobs;
+        position.is_kept = position.is_noncurrent;
         position.is_noncurrent = true;
         Ok(is_finished)
     }
 
-    /// Counts the extents of versions without parts, and reads their blobs for that.
-    async fn examine_extents(&self, tally: &Mutex<Tally>, extents: &[(StorageClass, Extent)]) -> CatalogResult<()> {
+    /// Counts the extents of versions without parts, and reads their blobs for that. A kept version has no class.
+    async fn examine_extents(&self, tally: &Mutex<Tally>, extents: &[(Option<StorageClass>, Extent)]) -> CatalogResult<()> {
         for some in extents.chunks(BATCH) {
             let blob_of = |(_, extent): &(_, Extent)| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
             let ids: Vec<BlobId> = some.iter().filter_map(blob_of).collect::<BTreeSet<_>>().into_iter().collect();
@@ -292,7 +305,7 @@ impl ClassScan {
         Ok(())
     }
 
-    async fn examine_parts(&self, tally: &Mutex<Tally>, class: StorageClass, manifest: ManifestId) -> CatalogResult<()> {
+    async fn examine_parts(&self, tally: &Mutex<Tally>, class: Option<StorageClass>, manifest: ManifestId) -> CatalogResult<()> {
         for first in (0..).step_by(BATCH) {
             let from = ManifestPosition::Ordinal(first);
             let request = ManifestParts { manifest, from, limit: BATCH as u32, with_content: true };
@@ -314,7 +327,7 @@ impl ClassScan {
     fn count(
         &self,
         tally: &Mutex<Tally>,
-        extents: &[(StorageClass, Extent)],
+        extents: &[(Option<StorageClass>, Extent)],
         blobs: &BTreeMap<BlobId, BlobRecord>,
         sharers: u64,
     ) {
@@ -322,13 +335,18 @@ impl ClassScan {
         let mut tally = tally.lock();
         let disks = replicator.disk_counts();
         for (class, extent) in extents {
-            match *extent {
-                Extent::Inline { length, .. } => tally.add_inline(*class, length, sharers),
-                Extent::Blob { id, .. } => {
+            match (extent, *class) {
+                (Extent::Inline { .. }, None) => {}
+                (&Extent::Inline { length, .. }, Some(class)) => tally.add_inline(class, length, sharers),
+                (&Extent::Blob { id, .. }, class) => {
                     let Some(blob) = blobs.get(&id).filter(|blob| blob.pending_deletion.is_none()) else { continue };
+                    let Some(class) = class else {
+                        tally.add_kept(id, blob, sharers);
+                        continue;
+                    };
                     let crowded = replicator.crowded_shards(&blob.content);
                     let can_spread = crowded.iter().any(|(_, zone)| disks[zone.get()] >= DISKS_NEEDED);
-                    let reference = Reference { class: *class, id, blob, sharers, is_crowded: !crowded.is_empty(), can_spread };
+                    let reference = Reference { class, id, blob, sharers, is_crowded: !crowded.is_empty(), can_spread };
                     tally.add_reference(&reference, self.core.config.classes.blob_bytes_min);
                 }
             }

@@ -44,6 +44,8 @@ struct SharedBlob {
     seen: u128,
     /// Whether one of them requires separate disks.
     is_required: bool,
+    /// The index of the last one's class.
+    class: usize,
 }
 
 impl Tally {
@@ -59,6 +61,30 @@ impl Tally {
     /// The catalog has a copy of inline data in each zone.
     pub fn add_inline(&mut self, class: StorageClass, length: u64, sharers: u64) {
         self.usage[class as usize].physical_bytes += length * ZONE_COUNT as u64 / sharers.max(1);
+    }
+
+    /// Whether a blob waits for references that the scan has not seen.
+    pub fn has_waiting_blobs(&self) -> bool {
+        !self.shared.is_empty()
+    }
+
+    /// A kept version accepts the layout that the other versions of its blob want. It counts in no class.
+    pub fn add_kept(&mut self, id: BlobId, blob: &BlobRecord, sharers: u64) {
+        if let Some(shared) = self.shared.remove(&id) {
+            self.add_share(id, blob, sharers, shared);
+        }
+    }
+
+    /// A blob is converted only once the scan has seen all of its references in erasure-coded classes or in kept versions.
+    fn add_share(&mut self, id: BlobId, blob: &BlobRecord, sharers: u64, mut shared: SharedBlob) {
+        shared.seen += WHOLE.div_ceil(sharers.max(1).into());
+        if shared.seen >= WHOLE * u128::from(blob.references) {
+            self.usage[shared.class].waiting_bytes += blob.content.length();
+            let spread = if shared.is_required { Spread::Required } else { Spread::Preferred };
+            self.tasks.insert(id, Task { layout: Layout::ErasureCoded, spread, references: blob.references });
+        } else if self.shared.len() < SHARED_MAX {
+            self.shared.insert(id, shared);
+        }
     }
 
     pub fn add_reference(&mut self, reference: &Reference<'_>, blob_bytes_min: u64) {
@@ -88,16 +114,9 @@ impl Tally {
                 self.tasks.entry(id).or_insert(task(!wanted.accepts_shared_disks));
             }
             (Layout::ThreeCopies, Layout::ErasureCoded) if length >= blob_bytes_min => {
-                // A blob is converted only once the scan has seen all of its references in erasure-coded classes.
-                let SharedBlob { seen, is_required } = self.shared.remove(&id).unwrap_or_default();
-                let seen = seen + WHOLE.div_ceil(sharers.max(1).into());
+                let SharedBlob { seen, is_required, .. } = self.shared.remove(&id).unwrap_or_default();
                 let is_required = is_required || !wanted.accepts_shared_disks;
-                if seen >= WHOLE * u128::from(references) {
-                    usage.waiting_bytes += length;
-                    self.tasks.insert(id, task(is_required));
-                } else if self.shared.len() < SHARED_MAX {
-                    self.shared.insert(id, SharedBlob { seen, is_required });
-                }
+                self.add_share(id, blob, sharers, SharedBlob { seen, is_required, class: class as usize });
             }
             _ => {}
         }
