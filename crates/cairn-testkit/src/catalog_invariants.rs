@@ -24,6 +24,7 @@ use cairn_types::{BlobId, BucketId, Incarnation, VersionId, ZoneIndex};
 pub fn violations(snapshot: &dyn Snapshot) -> Vec<String> {
     let mut checker = Checker::read(snapshot);
     checker.check_versions();
+    checker.check_kept(snapshot);
     checker.check_uploads();
     checker.check_manifests();
     checker.check_inline();
@@ -244,6 +245,33 @@ impl Checker {
         }
     }
 
+    /// V1: a kept version holds its references, has one row in the queue, and counts in its bucket's usage.
+    fn check_kept(&mut self, snapshot: &dyn Snapshot) {
+        let mut queue = BTreeSet::new();
+        for (key, value) in rows(snapshot, tables::KEPT) {
+            let name = tables::KeptKey::decode(&key).expect("a key");
+            let row = VersionRow::decode(&value).expect("a version");
+            queue.insert(name.in_queue());
+            self.expect(self.buckets.contains_key(&name.bucket), || format!("{name:?} is in no bucket"));
+            let kept = &mut self.counted.entry(name.bucket).or_default().kept;
+            kept.versions += 1;
+            kept.catalog_bytes += 256 + 2 * name.key.len() as u64;
+            let sequence = match &row {
+                VersionRow::Version(version) => {
+                    kept.catalog_bytes += text_bytes(&[], version);
+                    let is_inline = matches!(version.details.body, Body::Inline(_));
+                    *(if is_inline { &mut kept.catalog_bytes } else { &mut kept.chunk_bytes }) += version.summary.length;
+                    self.count_version(version);
+                    version.summary.sequence
+                }
+                VersionRow::Marker(marker) => marker.sequence,
+            };
+            self.expect(sequence == name.sequence, || format!("{name:?} has the version {sequence}"));
+        }
+        let actual: BTreeSet<_> = rows(snapshot, tables::KEPT_QUEUE).into_iter().map(|(key, _)| key).collect();
+        self.expect(actual == queue, || format!("the queue of kept versions is {actual:?}, not {queue:?}"));
+    }
+
     fn check_uploads(&mut self) {
         let parts = std::mem::take(&mut self.parts);
         for (owner, (bucket, _)) in &self.uploads {
@@ -386,7 +414,7 @@ impl Checker {
         // A bucket of an additional database has its name row only in the first database.
         let names = names.filter(|(name, id, is_apart)| !is_apart || actual.get(name) == Some(id));
         let names: BTreeMap<_, _> = names.map(|(name, id, _)| (name, id)).collect();
-        for table in [tables::BUCKET_CONFIG, tables::BUCKET_TAGS, tables::BUCKET_CORS, tables::LIFECYCLE] {
+        for table in [tables::BUCKET_CONFIG, tables::BUCKET_TAGS, tables::BUCKET_CORS, tables::LIFECYCLE, tables::KEPT_GAPS] {
             for (key, _) in rows(snapshot, table) {
                 let bucket = BucketId(number(&key[..8]));
                 let is_there = self.buckets.contains_key(&bucket);

@@ -206,6 +206,10 @@ async fn agrees_with_the_state_machine() {
             if step == 20 {
                 twins.raise_format().await;
             }
+            // V1: the second half keeps what it removes.
+            if step == 200 {
+                twins.is_accepted(Command::StartKeeping(())).await;
+            }
             let put = random_put(worlds.choose(random).unwrap(), random);
             let bucket = put.bucket;
             let mut key = put.key.clone();

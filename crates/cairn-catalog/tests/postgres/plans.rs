@@ -13,6 +13,7 @@ use cairn_catalog::{
     ListBuckets, ListIncomplete, ListObjects, ListPendingDeletion, ListPosition, ListScope, ListUploads, ListVersions, Reap,
     SourceVersion, TakeLease, WriteCondition,
 };
+use cairn_catalog::{KeptSelection, ListKept, ReleaseKept};
 use cairn_testkit::catalog_conformance::{attributes, key};
 use cairn_types::records::{Versioning, ZoneSet};
 use cairn_types::{AccountId, BlobId, BucketId, SessionId, TenantId};
@@ -21,9 +22,11 @@ use crate::common::{create_bucket, current, gateway, prepare, put, put_blob, tar
 use crate::server::Server;
 
 /// The tables that grow with the data or the number of users. The others have only a few rows.
-const LARGE: [&str; 13] = [
+const LARGE: [&str; 15] = [
     "current_versions",
     "other_versions",
+    "kept_versions",
+    "kept_queue",
     "inline_bodies",
     "blobs",
     "null_versions",
@@ -77,6 +80,7 @@ async fn seeks(rows: u32) {
         user.use_everything().await;
         tokio::time::sleep(Duration::from_millis(1100)).await;
     }
+    user.use_kept_versions().await;
     user.catalog.machine().expire_lanes().await.expect("a round");
     verify(server.log().get(before..).expect("a log that grows"));
 }
@@ -102,6 +106,10 @@ async fn fill(server: &Server, rows: u32, plain: BucketId, enabled: BucketId) {
              (SELECT * FROM other_versions WHERE body = 1 LIMIT 1) t",
             key(&enabled)
         ),
+        "INSERT INTO kept_versions SELECT int8send(1::bigint << 50) || key, sequence, has_id, modified_ms, created_ms, length, \
+         etag, checksum, storage_class, body, owner, part_count, extents, blobs, attributes, object_lock FROM other_versions"
+            .to_owned(),
+        "INSERT INTO kept_queue SELECT key, '' FROM kept_versions".to_owned(),
         format!("INSERT INTO inline_bodies SELECT int8send(n::bigint << 40), '\\x00' FROM generate_series(1, {rows}) n"),
         format!(
             "INSERT INTO blobs SELECT int8send(1::bigint << 40) || int8send(n), 1, NULL, NULL, CASE WHEN n % 1000 = 0 THEN 1 ELSE 0 END, content \
@@ -162,6 +170,20 @@ impl User {
         crate::background::use_uploads(&self.catalog, enabled, self.session).await;
         self.use_directory().await;
         self.work_in_the_background().await;
+    }
+
+    async fn use_kept_versions(&self) {
+        let catalog = &self.catalog;
+        let bucket = self.buckets[0];
+        catalog.raise_format(cairn_types::StoreFormat::CURRENT).await.expect("the format of a new store");
+        catalog.start_keeping().await.expect("kept versions");
+        self.use_objects(bucket).await;
+        let by_key = KeptSelection::Keys { prefix: String::new(), after: None };
+        for selection in [by_key, KeptSelection::RemovedBy(cairn_types::CatalogTime(u64::MAX))] {
+            let page = catalog.list_kept(ListKept { bucket, selection, after: None, limit: 2 }).await.expect("a page");
+            let versions = page.entries.into_iter().map(|kept| kept.id).collect();
+            catalog.release_kept(ReleaseKept { bucket, versions, is_early: true }).await.expect("a release");
+        }
     }
 
     async fn use_objects(&self, bucket: BucketId) {

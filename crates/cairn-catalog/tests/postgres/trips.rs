@@ -87,6 +87,12 @@ async fn operations_stay_within_their_round_trips() {
         single_objects(&mut trips, kind, bucket).await;
         batch_deletes(&mut trips, kind, bucket).await;
     }
+    // V1: keeping what a commit removes costs no round trip.
+    catalog.start_keeping().await.expect("kept versions");
+    for (kind, bucket) in [("unversioned, keeping", plain), ("suspended, keeping", buckets[2].1)] {
+        single_objects(&mut trips, kind, bucket).await;
+    }
+    batch_deletes(&mut trips, "unversioned, keeping", plain).await;
     copies(&mut trips, plain).await;
     multipart(&mut trips, plain).await;
     parts_of_an_object(&mut trips, plain).await;

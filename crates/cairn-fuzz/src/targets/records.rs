@@ -9,8 +9,8 @@ use cairn_types::records::{
     ZoneRecord,
 };
 use cairn_types::records::{
-    DroppedRecord, HistoryRecord, LoggingRecord, PolicyRecord, ReleasedNamesRecord, ReplicaRecord, ReplicationRecord,
-    UserNamesRecord, Verification,
+    DroppedRecord, HistoryRecord, KeptGapRecord, LoggingRecord, PolicyRecord, ReleasedNamesRecord, ReplicaRecord,
+    ReplicationRecord, UndoRecord, UserNamesRecord, Verification,
 };
 
 use crate::{Memory, Part, Target};
@@ -51,6 +51,8 @@ const KINDS: &[(&str, Check)] = &[
     ("usage", canonical::<UsageRecord>),
     ("tags", canonical::<BucketTagsRecord>),
     ("cors", canonical::<CorsRecord>),
+    ("undo", canonical::<UndoRecord>),
+    ("gap", canonical::<KeptGapRecord>),
 ];
 
 /// A decoded record encodes to the same bytes, which decode to the same record.

@@ -107,6 +107,23 @@ async fn run_pass(world: &World<'_>, rows_max: u32) -> LifecycleCounts {
     }
 }
 
+/// V1: an expired version is kept, in every versioning state.
+pub async fn keeps_what_it_expires(world: &World<'_>) {
+    super::kept::start(world).await;
+    for (name, versioning) in super::kept::STATES {
+        let world = &world.in_bucket(world.make_bucket(name, versioning).await);
+        let written = world.put("a", 1, "text").await;
+        let rules = record(vec![expire("", 1), expire_noncurrent("a", None)]);
+        configure(world, BucketSetting::Config(BucketConfigChange::put(&rules))).await.unwrap();
+        // With versioning, the first pass only adds a delete marker.
+        for _ in 0..2 {
+            age(world).await;
+            world.catalog.apply_lifecycle(propose(world, 100).await).await.unwrap();
+        }
+        assert!(super::kept::sequences(world).await.contains(&written.sequence), "{name}");
+    }
+}
+
 /// Only buckets with an enabled rule are listed.
 pub async fn lists_only_buckets_with_enabled_rules(world: &World<'_>) {
     set_rules(world, vec![LifecycleRule { is_enabled: false, ..expire("", 1) }]).await;

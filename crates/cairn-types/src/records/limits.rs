@@ -150,7 +150,7 @@ mod tests {
     use crate::WallTime;
     use crate::codec::Record as _;
     use crate::records::tests::assert_encoding;
-    use crate::records::{TrashPeriodRecord, TrashRecord};
+    use crate::records::{KeptGapRecord, KeptSize, TrashPeriodRecord, TrashRecord, UndoRecord, UsageRecord};
 
     /// Invariant 8: the first two are store format 3.
     #[test]
@@ -169,5 +169,14 @@ mod tests {
         assert_encoding(&MetadataQuotaRecord { counts_metadata: true }, &[1, 1]);
         assert_encoding(&TrashRecord { is_withheld: true, settled: CatalogTime(9) }, &[1, 1, 9]);
         assert_encoding(&TrashPeriodRecord { since: CatalogTime(9), period_ms: 7 }, &[1, 9, 7]);
+    }
+
+    /// Invariant 8: store format 6.
+    #[test]
+    fn kept_versions_keep_their_encoding() {
+        assert_encoding(&UndoRecord { period_ms: 7 }, &[1, 7]);
+        assert_encoding(&KeptGapRecord { from: WallTime(3), until: WallTime(4) }, &[1, 3, 4]);
+        let kept = KeptSize { versions: 2, chunk_bytes: 3, catalog_bytes: 4 };
+        assert_encoding(&UsageRecord { kept, ..UsageRecord::default() }, &[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 3, 4]);
     }
 }
