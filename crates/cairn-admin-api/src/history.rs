@@ -1,4 +1,4 @@
-//! The bucket history: who deleted keys or changed a bucket's settings.
+//! The bucket history: who deleted or overwrote keys or changed a bucket's settings.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,9 +6,13 @@ use serde::{Deserialize, Serialize};
 use crate::Limit;
 
 crate::endpoint::endpoints! {
-    /// List who deleted keys of a bucket or changed its settings, newest first. The bucket need not exist any more.
+    /// List who deleted or overwrote keys of a bucket or changed its settings, newest first. The bucket need not exist any more.
     ListBucketHistory path(name: BUCKET) query(HistoryFilter) -> BucketHistory, outage: Unaffected
         = get("/v1/buckets/{name}/history").fails(&[NotFound]).for_tenant(Selector::Query);
+
+    /// List the histories of all buckets of a tenant as one, newest first. It includes deleted buckets.
+    ListTenantHistory query(HistoryFilter) -> BucketHistory, outage: Unaffected
+        = get("/v1/history").fails(&[NotFound]).for_tenant(Selector::Query);
 }
 
 /// A page of a bucket's history. At most one of `key`, `prefix` and `only` may be set.
@@ -17,9 +21,9 @@ crate::endpoint::endpoints! {
 pub struct HistoryFilter {
     /// The tenant's name. Defaults to the default tenant.
     pub tenant: Option<String>,
-    /// Return only the deletions of this key, and of the whole bucket.
+    /// Return only the changes of this key, and the deletions of the whole bucket.
     pub key: Option<String>,
-    /// Return only the deletions of keys that start with this, and of the whole bucket.
+    /// Return only the changes of keys that start with this, and the deletions of the whole bucket.
     pub prefix: Option<String>,
     /// `settings` returns only the changes of the bucket itself.
     pub only: Option<String>,
@@ -34,7 +38,7 @@ pub struct HistoryFilter {
     pub limit: Limit,
 }
 
-/// A page of the changes of all buckets that have had this name in the tenant.
+/// A page of the changes of all buckets that have had this name in the tenant, or of all its buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BucketHistory {
@@ -52,10 +56,16 @@ pub struct BucketHistory {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryCoverage {
-    /// It has every change from this time until the request, apart from the gaps. In ISO 8601.
+    /// It has every change other than overwrites from this time until the request, apart from the gaps. In ISO 8601.
     pub since: String,
     /// Why it may lack changes.
     pub gaps: Vec<HistoryGap>,
+    /// It has the overwrites from this time on. In ISO 8601. Absent before store format 6, which records none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overwrites_since: Option<String>,
+    /// Further reasons why it may lack overwrites. They concern no other change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overwrite_gaps: Vec<HistoryGap>,
 }
 
 /// A reason why a history may lack changes.
@@ -68,15 +78,18 @@ pub struct HistoryGap {
     pub message: String,
 }
 
-/// A deletion, or a change of a bucket.
+/// A deletion, an overwrite, or a change of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryItem {
+    /// The bucket's name. Only a tenant's history has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket_name: Option<String>,
     /// When it was made, in ISO 8601.
     pub time: String,
     /// The operation of the S3 API or the admin API, or a job such as `Lifecycle` or `Import`. A rewind is `RewindBucket`.
     pub operation: String,
-    /// `deleted` (permanently), `marker-added`, `marker-removed`, `restored` (by a rewind), `changed` (the bucket),
+    /// `deleted`, `overwritten`, `marker-added`, `marker-removed`, `restored` (by a rewind), `changed` (the bucket),
     /// `access-granted`, or `unknown` if its commit may have failed.
     pub result: String,
     /// The settings that it changed, such as `lifecycle`.
@@ -90,7 +103,7 @@ pub struct HistoryItem {
     pub other_name: Option<String>,
     /// The object key. Absent for a change of the bucket.
     pub key: Option<String>,
-    /// The version or the delete marker.
+    /// The version or the delete marker. For an overwrite, it is the new version.
     pub version_id: Option<String>,
     /// Who made it: `user NAME`, `role NAME`, `account NAME`, `anonymous`, `tenant administrator`, `store administrator`,
     /// or a job such as `lifecycle rule`, `import`, `trash` or `termination`.

@@ -1,14 +1,16 @@
-//! The bucket history: who deleted keys or changed a bucket's settings, when and from where (ADR 72).
+//! The bucket history: who deleted or overwrote keys or changed a bucket's settings, when and from where (ADR 72).
 //!
 //! A change adds entries to its gateway's memory, outside its commit. The first catalog database keeps them as the entries of
 //! one note, under the tenant's ID and the bucket's name, so that they outlast the bucket.
 //!
 //! - `recording`: collects the entries where the store commits. `detail` names what they changed.
+//! - `overwrites`: does the same for writes, most of which leave no entry.
 //! - `saving`: the job that saves them, and the list of gateways from which a query learns of gaps (H2).
 //! - `pruning`: the job that applies the limits on age and size (H3).
 //! - `query`: reads the entries and the gaps. `rows` has their keys.
 
 mod detail;
+mod overwrites;
 mod pruning;
 mod query;
 mod recording;
@@ -38,7 +40,7 @@ use crate::databases::Databases;
 pub struct HistoryConfig {
     /// How long an entry is kept.
     pub retention: Duration,
-    /// The limit on the size of one tenant's entries.
+    /// The limit on the size of one tenant's overwrites, and separately on that of its other entries.
     pub tenant_bytes_max: u64,
 }
 
@@ -59,6 +61,8 @@ pub struct History {
     is_registered: AtomicBool,
     /// Each running change holds it for reading, until its entries are pending.
     changes: Arc<tokio::sync::RwLock<()>>,
+    /// The same for each write that may be an overwrite.
+    writes: Arc<tokio::sync::RwLock<()>>,
 }
 
 impl History {
@@ -78,6 +82,7 @@ impl History {
             is_closing: AtomicBool::new(false),
             is_registered: AtomicBool::new(false),
             changes: Arc::default(),
+            writes: Arc::default(),
         });
         for store in databases.all() {
             store.core.history.get_or_init(|| Arc::downgrade(&history));
@@ -95,6 +100,11 @@ impl History {
 
     pub(crate) fn is_closing(&self) -> bool {
         self.is_closing.load(Ordering::Relaxed)
+    }
+
+    /// How long the entry of an overwrite is kept.
+    fn overwrite_retention(&self) -> Duration {
+        self.core.config.undo.period.max(Duration::from_hours(24)).min(self.config.retention)
     }
 
     fn now(&self) -> WallTime {

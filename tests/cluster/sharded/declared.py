@@ -43,6 +43,7 @@ CALLS = [
     *(Call(f"GET {name}") for name in ["tenants?withLimits=true", "tenants/default", "tenants/default/limits"]),
     Call("GET bucket-documents"),
     Call("GET buckets/second/history"),
+    Call("GET history"),
     Call("POST trace", {"last": True}),
     # Tenants, accounts and keys
     Call("POST tenants", {"name": "$run"}),
@@ -97,6 +98,9 @@ CALLS = [
     Call("POST buckets/$bucket/limits", {}),
     Call("POST buckets/$bucket/quota", {"objects": 1000}),
     Call("POST buckets/$bucket/versioning", {"enabled": True}),
+    Call("GET buckets/$bucket/undo"),
+    Call("POST buckets/$bucket/undo", {}),
+    Call("POST buckets/$bucket/purge-kept-versions", {"prefix": "unused/", "apply": True}),
     Call("POST buckets/$bucket/rewind", {"to": "$now"}),
     Call("POST buckets/$bucket/public-prefixes", {"prefixes": ["open/"]}),
     Call("DELETE buckets/$bucket/public-prefixes"),

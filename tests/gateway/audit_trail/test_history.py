@@ -1,4 +1,4 @@
-"""The bucket history says who deleted a key or changed a bucket, and what it may lack."""
+"""The bucket history says who deleted or overwrote a key or changed a bucket, and what it may lack."""
 
 import json
 import time
@@ -102,6 +102,50 @@ class History(Trail):
         self.assertEqual(restore["otherName"], "renamed")
         self.assertIn("earlier history is under the name data", self.admin("bucket history renamed --tenant acme --key file"))
 
+    def test_overwrites_and_the_history_of_a_tenant(self) -> None:
+        """H2, K4."""
+        self.serve(f"cairn serve --data new {self.admin_api_options('acme')}")
+        acme, other = Tenant(self.gateway, "acme"), Tenant(self.gateway, "other")
+        created = self.gateway.admin("key create --whole-tenant --tenant acme")
+        first_id, second_id = acme.keys["AWS_ACCESS_KEY_ID"], created["accessKeyId"]
+        second = client(self.url, key=(second_id, created["secretAccessKey"]))
+        acme.s3.create_bucket(Bucket="more")
+        for bucket, key in [("data", "put"), ("data", "copied"), ("more", "parts"), ("data", "new")]:
+            acme.s3.put_object(Bucket=bucket, Key=key)
+        for _ in range(2):
+            other.s3.put_object(Bucket="data", Key="foreign")
+
+        put = request_id(acme.s3.put_object(Bucket="data", Key="put"))
+        second.copy_object(Bucket="data", Key="copied", CopySource="data/new")
+        upload = {"Bucket": "more", "Key": "parts"}
+        upload["UploadId"] = second.create_multipart_upload(**upload)["UploadId"]
+        part = {"PartNumber": 1, "ETag": second.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]}
+        second.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+        acme.s3.delete_object(Bucket="data", Key="new")
+
+        history = json.loads(self.as_tenant("bucket history").stdout)
+        fields = ["operation", "result", "bucketName", "key", "accessKeyId"]
+        expected = [
+            ["DeleteObject", "deleted", "data", "new", first_id],
+            ["CompleteMultipartUpload", "overwritten", "more", "parts", second_id],
+            ["CopyObject", "overwritten", "data", "copied", second_id],
+            ["PutObject", "overwritten", "data", "put", first_id],
+            ["CreateBucket", "changed", "more", None, first_id],
+            ["CreateBucket", "changed", "data", None, first_id],
+        ]
+        self.assertCountEqual([[item[field] for field in fields] for item in history["items"]], expected)
+        self.assertIn("overwritesSince", history["coverage"])
+        self.assertEqual((history["coverage"]["gaps"], history["coverage"].get("overwriteGaps")), ([], None))
+        newest = self.history("--tenant", "acme", "--limit", "2")
+        self.assertCountEqual(newest["items"], history["items"][:2])
+        self.assertIn("next", newest)
+        [item] = self.history("data", "--tenant", "acme", "--key", "put")["items"]
+        self.assertEqual(item["requestId"], put)
+        self.assertRegex(self.admin("bucket history --tenant other"), r"PutObject +overwritten .* data/foreign\n")
+        refused = self.as_tenant("bucket history --tenant other")
+        self.assertNotEqual(refused.returncode, 0)
+        self.assertNotIn("foreign", refused.stdout + refused.stderr)
+
     def test_a_tenant_sees_only_its_own_history(self) -> None:
         """K4, A2."""
         # The job that deletes tenants runs as often as lifecycle rules do.
@@ -178,6 +222,17 @@ class History(Trail):
         [gap] = self.history("data", "--key", "of-eve")["coverage"]["gaps"]
         self.assertRegex(gap["message"], rf"user eve made with the key \w+: {batches * 1000 + 1 - kept} between .* from 127")
 
+        # Neighbouring keys share no prefix, so each entry takes 1 KB.
+        self.s3.create_bucket(Bucket="busy")
+        eve.put_object(Bucket="busy", Key="deleted")
+        eve.delete_object(Bucket="busy", Key="deleted")
+        for letter in "ab" * 60:
+            eve.put_object(Bucket="busy", Key=letter * 1000)
+        eventually("overwrites are dropped", lambda: self.history("busy")["coverage"].get("overwriteGaps"))
+        history = self.history("busy", "--key", "deleted")
+        self.assertEqual((summary(history), history["coverage"]["gaps"]), ([("DeleteObject", "deleted", "deleted")], []))
+        self.assertIn("Warning: the size limit has removed overwrites that user eve made", self.admin("bucket history"))
+
     @pytest.mark.extended
     def test_old_entries_are_deleted(self) -> None:
         """H3."""
@@ -185,4 +240,4 @@ class History(Trail):
         self.s3.create_bucket(Bucket="data")
         self.assertEqual(len(self.history("data")["items"]), 1)
         # A row is old only if the catalog's time says so too, and a commit advances that.
-        eventually("the entry is gone", lambda: self.put("key") and not self.history("data")["items"])
+        eventually("the entry is gone", lambda: self.put(f"{time.time_ns()}") and not self.history("data")["items"])

@@ -88,6 +88,7 @@ CALLS = [
     # Buckets
     Call(f"GET buckets/data?{OWN}"),
     *(Call(f"GET buckets/data/{part}?{OWN}") for part in ["config/policy", "history", "limits", "locks", "prefixes"]),
+    Call(f"GET history?{OWN}"),
     Call(f"GET buckets/data/config/cors/json?{OWN}"),
     Call(f"POST buckets/data/check?{OWN}", {"versioning": True}),
     Call(f"POST buckets/data/config/cors?{OWN}", {"document": json.dumps(CORS)}),
@@ -110,6 +111,9 @@ CALLS = [
     Call(f"POST buckets/data/limits?{OWN}", {"requestsPerSecond": 1000}),
     Call(f"POST buckets/data/quota?{OWN}", {"objects": 1000}),
     Call(f"POST buckets/data/versioning?{OWN}", {"enabled": True}),
+    Call(f"GET buckets/data/undo?{OWN}"),
+    Call(f"POST buckets/data/undo?{OWN}", {}),
+    Call(f"POST buckets/data/purge-kept-versions?{OWN}", {"prefix": "unused/"}),
     Call(f"POST buckets/data/rewind?{OWN}", {"to": "$now"}),
     Call(f"POST buckets/data/object-lock?{OWN}", {}),
     Call(f"GET public-access-block?{OWN}"),

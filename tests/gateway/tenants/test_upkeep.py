@@ -118,7 +118,7 @@ class Upkeep(Changing):
         assert [upload["Key"] for upload in self.s3.list_multipart_uploads(**OF)["Uploads"]] == ["b/upload"]
         assert status_of(self.s3.get_bucket_lifecycle_configuration, **OF) == 404
         history = self.gateway.admin("bucket history data --key a/busy")["items"]
-        assert [item["caller"] for item in history] == ["store administrator"] * 70
+        assert [item["caller"] for item in history if item["result"] != "overwritten"] == ["store administrator"] * 70
 
         self.admin("lifecycle set data --abort-uploads 3d --apply")
         (rule,) = self.s3.get_bucket_lifecycle_configuration(**OF)["Rules"]

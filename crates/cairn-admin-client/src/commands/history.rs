@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use cairn_admin_api::{BucketHistory, HistoryFilter, HistoryItem, LIST_LIMIT_MAX, Limit, endpoints};
 use clap::Args;
 
-use super::bucket_access::BucketArguments;
 use crate::output::Output;
 use crate::render::{count, minute, printable, row, table_of};
 use crate::{Client, ClientResult};
@@ -13,12 +12,16 @@ use crate::{Client, ClientResult};
 /// The arguments of `cairn admin bucket history`.
 #[derive(Debug, Clone, Args)]
 pub struct HistoryArguments {
-    #[command(flatten)]
-    bucket: BucketArguments,
-    /// Only the deletions of this key
+    /// The bucket's name [default: all buckets of the tenant]
+    #[arg(value_name = "BUCKET")]
+    name: Option<String>,
+    /// The tenant [default: the default tenant]
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Only the changes of this key
     #[arg(long, group = "selection", allow_hyphen_values = true)]
     key: Option<String>,
-    /// Only the deletions of keys that start with this
+    /// Only the changes of keys that start with this
     #[arg(long, group = "selection", allow_hyphen_values = true, value_parser = crate::arguments::prefix)]
     prefix: Option<String>,
     /// Only the changes of the bucket and its settings
@@ -36,14 +39,16 @@ pub struct HistoryArguments {
 }
 
 pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArguments) -> ClientResult<()> {
-    let HistoryArguments { bucket: BucketArguments { name, tenant }, key, prefix, settings, access_key_id, since, limit } =
-        arguments;
+    let HistoryArguments { name, tenant, key, prefix, settings, access_key_id, since, limit } = arguments;
     let only = settings.then(|| "settings".to_owned());
     let mut filter = HistoryFilter { tenant, key, prefix, only, access_key_id, since, ..HistoryFilter::default() };
     let mut all = BucketHistory::default();
     loop {
         filter.limit = Limit((limit - all.items.len() as u32).min(LIST_LIMIT_MAX));
-        let page = client.call(endpoints::ListBucketHistory(name.clone(), filter.clone())).await?;
+        let page = match &name {
+            Some(name) => client.call(endpoints::ListBucketHistory(name.clone(), filter.clone())).await?,
+            None => client.call(endpoints::ListTenantHistory(filter.clone())).await?,
+        };
         all.items.extend(page.items);
         all.next = page.next;
         all.coverage = all.coverage.or(page.coverage);
@@ -62,6 +67,11 @@ fn cells(item: &HistoryItem) -> Vec<String> {
     let caller = item.session.as_ref().map_or_else(|| item.caller.clone(), |session| format!("{} ({session})", item.caller));
     let [access_key_id, address, version_id, key] =
         [&item.access_key_id, &item.address, &item.version_id, &item.key].map(|text| printable(text.as_deref().unwrap_or("-")));
+    let key = match (&item.bucket_name, &item.key) {
+        (Some(bucket), Some(_)) => format!("{bucket}/{key}"),
+        (Some(bucket), None) => bucket.clone(),
+        (None, _) => key,
+    };
     let key = match &item.detail {
         Some(detail) => format!("{key} ({})", printable(detail)),
         None => key,
@@ -72,9 +82,9 @@ fn cells(item: &HistoryItem) -> Vec<String> {
 fn render(history: &BucketHistory, filter: &HistoryFilter) -> String {
     let header = ["TIME (UTC)", "OPERATION", "RESULT", "CALLER", "ACCESS KEY", "FROM", "VERSION", "KEY"];
     let if_empty = if filter.access_key_id.is_some() {
-        "No such change with this access key is recorded. Check its spelling. The history has no reads and no uploads.\n"
+        "No such change with this access key is recorded. Check its spelling. The history has no reads and no new objects.\n"
     } else if filter.key.is_some() {
-        "No deletion of this key is recorded. Check its spelling with --prefix. An overwrite is not a deletion.\n"
+        "No deletion of this key is recorded, and no overwrite. Check its spelling with --prefix.\n"
     } else {
         "No such change is recorded.\n"
     };
@@ -84,8 +94,12 @@ fn render(history: &BucketHistory, filter: &HistoryFilter) -> String {
         let _ = writeln!(text, "Only the newest {shown} shown. Raise --limit to see more.");
     }
     if let Some(coverage) = &history.coverage {
-        let _ = writeln!(text, "The history covers the time since {} UTC.", minute(&coverage.since));
-        for gap in &coverage.gaps {
+        let overwrites = match &coverage.overwrites_since {
+            Some(since) => format!("It has overwrites since {} UTC.", minute(since)),
+            None => "It has no overwrites before store format 6.".to_owned(),
+        };
+        let _ = writeln!(text, "The history covers the time since {} UTC. {overwrites}", minute(&coverage.since));
+        for gap in coverage.gaps.iter().chain(&coverage.overwrite_gaps) {
             let _ = writeln!(text, "Warning: {}.", printable(&gap.message));
         }
     }

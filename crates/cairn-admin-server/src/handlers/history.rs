@@ -19,12 +19,16 @@ const POLICY_NAMES: [&str; 2] =
     ["binding a policy to its principals", "a policy with an action or a condition key that a later release added"];
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::ListBucketHistory(name, filter)| {
-        Box::pin(get(context.services()?, &name, filter, context.caller.is_confined())).await
-    })
+    routes
+        .on(async |context, endpoints::ListBucketHistory(name, filter)| {
+            Box::pin(get(context.services()?, Some(name.as_str()), filter, context.caller.is_confined())).await
+        })
+        .on(async |context, endpoints::ListTenantHistory(filter)| {
+            Box::pin(get(context.services()?, None, filter, context.caller.is_confined())).await
+        })
 }
 
-async fn get(services: &Services, name: &str, filter: HistoryFilter, is_confined: bool) -> ApiResult<BucketHistory> {
+async fn get(services: &Services, name: Option<&str>, filter: HistoryFilter, is_confined: bool) -> ApiResult<BucketHistory> {
     let HistoryFilter { tenant, key, prefix, only, access_key_id, since, after, limit } = filter;
     let access_key_id = access_key_id.map(|id| id.trim().to_owned());
     if access_key_id.as_deref() == Some("") {
@@ -45,7 +49,8 @@ async fn get(services: &Services, name: &str, filter: HistoryFilter, is_confined
     };
     let from = after.map(|text| text.parse()).transpose();
     let from = from.map_err(|()| ApiError::invalid("`after` must be the `next` value of the previous response"))?;
-    let bucket = name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
+    let bucket = name.map(str::parse::<cairn_types::BucketName>).transpose();
+    let bucket = bucket.map_err(|error| ApiError::invalid(error.to_string()))?;
     let tenant = find_tenant(&services.first.store, tenant.as_deref()).await?;
     let since = WallTime(since.as_millis() as u64);
     let limit = limit.0 as usize;
@@ -57,7 +62,8 @@ async fn get(services: &Services, name: &str, filter: HistoryFilter, is_confined
     // A misspelled name must not read as a bucket in which nothing was deleted.
     if is_first_page
         && page.changes.is_empty()
-        && bucket_by_name(&services.first.store, tenant.id, &query.bucket).await?.is_none()
+        && let Some(name) = query.bucket.clone()
+        && bucket_by_name(&services.first.store, tenant.id, &name).await?.is_none()
     {
         let any = HistoryQuery { selection: Selection::All, access_key_id: None, since: WallTime::default(), limit: 1, ..query };
         if services.history.page(&any).await?.changes.is_empty() {
@@ -65,11 +71,13 @@ async fn get(services: &Services, name: &str, filter: HistoryFilter, is_confined
         }
     }
     Ok(BucketHistory {
-        items: page.changes.into_iter().map(|change| item(change, is_confined)).collect(),
+        items: page.changes.into_iter().map(|change| item(change, name.is_none(), is_confined)).collect(),
         next: page.next.map(|position| position.to_string()),
         coverage: coverage.map(|coverage| HistoryCoverage {
             since: iso8601(coverage.since.0),
-            gaps: coverage.gaps.into_iter().map(|found| gap(found, is_confined)).collect(),
+            gaps: coverage.gaps.into_iter().map(|found| gap(found, "changes", is_confined)).collect(),
+            overwrites_since: coverage.overwrites_since.map(|time| iso8601(time.0)),
+            overwrite_gaps: coverage.overwrite_gaps.into_iter().map(|found| gap(found, "overwrites", is_confined)).collect(),
         }),
     })
 }
@@ -79,7 +87,7 @@ fn visible(caller: Caller, is_confined: bool) -> Caller {
     if is_confined && caller.name == STORE_ADMINISTRATOR { Caller { name: caller.name, ..Caller::default() } } else { caller }
 }
 
-fn item(Change { operation, detail, caller, entry }: Change, is_confined: bool) -> HistoryItem {
+fn item(Change { bucket, operation, detail, caller, entry }: Change, names_bucket: bool, is_confined: bool) -> HistoryItem {
     let Caller { name, access_key_id, session, address } = visible(caller, is_confined);
     let detail = match detail {
         Detail::Setting(names) => Detail::Setting(POLICY_NAMES.iter().fold(names, |names, old| names.replace(old, "policy"))),
@@ -87,6 +95,7 @@ fn item(Change { operation, detail, caller, entry }: Change, is_confined: bool) 
     };
     let result = match entry.effect {
         Effect::Deleted => "deleted",
+        Effect::Overwritten => "overwritten",
         Effect::MarkerAdded => "marker-added",
         Effect::MarkerRemoved => "marker-removed",
         Effect::Changed if !entry.key.is_empty() => "restored",
@@ -95,6 +104,7 @@ fn item(Change { operation, detail, caller, entry }: Change, is_confined: bool) 
         Effect::Unknown => "unknown",
     };
     HistoryItem {
+        bucket_name: names_bucket.then_some(bucket),
         time: iso8601(entry.time.0),
         operation,
         result: result.to_owned(),
@@ -124,14 +134,14 @@ fn describe(detail: Detail) -> Option<String> {
     })
 }
 
-fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
+fn gap(gap: Gap, what: &str, is_confined: bool) -> HistoryGap {
     let dropped = |DroppedRecord { caller, count, first, last }, place: &str| {
         let Caller { name, access_key_id, address, .. } = visible(caller, is_confined);
         let key = access_key_id.map_or_default(|id| format!(" with the key {id}"));
         let from = address.map_or_default(|address| format!(", the last one from {address}"));
         let first = iso8601(first.0);
         let last = iso8601(last.0);
-        format!("the size limit has removed changes that {name} made{place}{key}: {count} between {first} and {last}{from}")
+        format!("the size limit has removed {what} that {name} made{place}{key}: {count} between {first} and {last}{from}")
     };
     let (cause, message) = match gap {
         Gap::OlderRelease(time) => (
@@ -151,7 +161,7 @@ fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
             ),
         ),
         Gap::Lost { first, last } => {
-            ("gateway-memory", format!("a gateway could not save changes between {} and {}", iso8601(first.0), iso8601(last.0)))
+            ("gateway-memory", format!("a gateway could not save {what} between {} and {}", iso8601(first.0), iso8601(last.0)))
         }
     };
     HistoryGap { cause: cause.to_owned(), message }

@@ -128,6 +128,13 @@ struct Pruning {
     next: Option<u64>,
 }
 
+/// The times before which a commit deletes expired rows.
+#[derive(Clone, Copy, Default)]
+struct Starts {
+    overwrites: u64,
+    others: u64,
+}
+
 /// A tenant's rows that have not expired.
 #[derive(Default)]
 struct Kept {
@@ -240,7 +247,7 @@ impl Pruning {
                     changes.insert(summary_key, summary);
                     changes.insert(row.key.clone(), None);
                 }
-                self.commit(history, changes.into_iter().collect(), None).await?;
+                self.commit(history, changes.into_iter().collect(), Starts::default()).await?;
             }
         }
         Ok(next)
@@ -254,40 +261,48 @@ impl Pruning {
         now: WallTime,
         kept: &mut BTreeMap<TenantId, Kept>,
     ) -> CatalogResult<()> {
-        let retention = history.config.retention;
-        let tenants = page.iter().filter_map(|(key, _)| rows::tenant_of(key)).collect();
+        let tenants = page.iter().filter_map(|(key, _)| rows::tenant_of(key)).map(rows::owner_of).collect();
         let deleted = deleted_among(history, tenants).await?;
         let mut old = EntryChanges::new();
-        let mut since = None;
+        let mut starts = Starts::default();
         for (key, value) in page {
             let Some(tenant) = rows::tenant_of(&key) else { continue };
             let own = kept.entry(tenant).or_default();
-            if deleted.contains(&tenant) {
+            if deleted.contains(&rows::owner_of(tenant)) {
                 old.push((key, None));
                 continue;
             }
+            let (retention, since) = if rows::has_overwrites(tenant) {
+                (history.overwrite_retention(), &mut starts.overwrites)
+            } else {
+                (history.config.retention, &mut starts.others)
+            };
             let is_kept = own.add(&key, &value, |last| now.since(last) <= retention);
             if is_kept {
                 continue;
             }
-            since = since.max(Some(now.before(retention)));
+            *since = now.before(retention).0.max(*since);
             // An unreadable row can be deleted within the retention period. The history then starts after that row.
             if let Some((_, Section::Changes)) = rows::split(&key)
                 && let Some(row) = Position::of_key(&key)
             {
-                since = since.max(Some(WallTime(row.time.0.saturating_add(1))));
+                *since = row.time.0.saturating_add(1).max(*since);
             }
             old.push((key, None));
         }
-        self.commit(history, old, since).await
+        self.commit(history, old, starts).await
     }
 
-    /// Commits the changes, and advances the start of the history to `since`. Otherwise, after the retention is raised, the
+    /// Commits the changes, and advances the history to `starts`. Otherwise, after the retention is raised, the
     /// history would claim to cover the period of the deleted rows (H2).
-    async fn commit(&self, history: &History, changes: EntryChanges, since: Option<WallTime>) -> CatalogResult<()> {
+    async fn commit(&self, history: &History, changes: EntryChanges, starts: Starts) -> CatalogResult<()> {
         let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
         if removed > 0 {
-            let advance = |head: Head| Head { since: head.since.max(since.unwrap_or_default().0), ..head };
+            let advance = |head: Head| Head {
+                since: head.since.max(starts.others),
+                overwrites_since: head.overwrites_since.map(|since| since.max(starts.overwrites)),
+                ..head
+            };
             NOTE.update_entries(history.core.notes(), Some(changes), |head| head.map(advance)).await?;
         }
         self.context.add(ROWS_REMOVED, removed as u64);

@@ -1,5 +1,6 @@
-//! Reads a bucket's history, and finds what it may lack (H2).
+//! Reads the history of a bucket or a tenant, and finds what it may lack (H2).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,9 +27,9 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 pub enum Selection {
     /// All of them.
     All,
-    /// The deletions of this key.
+    /// The changes of this key.
     Key(String),
-    /// The deletions of the keys that start with this.
+    /// The changes of the keys that start with this.
     Prefix(String),
     /// The changes of the bucket itself.
     Settings,
@@ -51,8 +52,8 @@ impl Selection {
 pub struct HistoryQuery {
     /// The tenant.
     pub tenant: TenantId,
-    /// The name.
-    pub bucket: BucketName,
+    /// The name. `None` selects all names.
+    pub bucket: Option<BucketName>,
     /// What it wants.
     pub selection: Selection,
     /// Limits it to the changes that were made with this access key, or with its temporary credentials.
@@ -65,9 +66,18 @@ pub struct HistoryQuery {
     pub limit: usize,
 }
 
+impl HistoryQuery {
+    /// The ID of the tenant's overwrites, unless the query wants none.
+    fn overwrites(&self) -> Option<TenantId> {
+        if matches!(self.selection, Selection::Settings) { None } else { Some(rows::overwrites_of(self.tenant)) }
+    }
+}
+
 /// An entry with its author.
 #[derive(Debug, Clone)]
 pub struct Change {
+    /// The bucket's name.
+    pub bucket: String,
     /// The name of the operation in the S3 API or the admin API, or of the job.
     pub operation: String,
     /// What it changed.
@@ -94,6 +104,10 @@ pub struct Coverage {
     pub since: WallTime,
     /// What it may lack.
     pub gaps: Vec<Gap>,
+    /// It has overwrites only since this time. `None` before format 6.
+    pub overwrites_since: Option<WallTime>,
+    /// The gaps that concern only overwrites.
+    pub overwrite_gaps: Vec<Gap>,
 }
 
 /// Why the history may lack changes.
@@ -110,7 +124,7 @@ pub enum Gap {
         /// The time of the last one.
         last: WallTime,
     },
-    /// The size limit has removed entries of this bucket.
+    /// The size limit has removed entries of the buckets that the query selects.
     Dropped(DroppedRecord),
     /// The size limit has removed entries of some buckets of the tenant.
     DroppedInTenant(DroppedRecord),
@@ -133,11 +147,7 @@ impl History {
         let silent = head.writers.iter().filter(|(id, writer)| **id != self.writer && writer.acknowledged < wanted);
         let mut last_saves: Vec<_> = silent.map(|(_, writer)| WallTime(writer.saved)).collect();
         last_saves.sort_unstable_by(|first, second| second.cmp(first));
-        let mut gaps = Vec::new();
-        let in_bucket = self.dropped_since(query, query.bucket.as_str()).await?;
-        gaps.extend(in_bucket.into_iter().map(Gap::Dropped));
-        let in_tenant = self.dropped_since(query, "").await?;
-        gaps.extend(in_tenant.into_iter().map(Gap::DroppedInTenant));
+        let mut gaps = self.dropped(query, query.tenant).await?;
         // In embedded mode, every other process ended before this one started (L10), so a silent one matters only if the query
         // reaches back that far. In a cluster, a silent gateway may still serve.
         if self.core.catalog.is_shared() || query.since <= self.started {
@@ -150,26 +160,51 @@ impl History {
         if older_until > since.max(query.since) {
             gaps.push(Gap::OlderRelease(older_until));
         }
-        Ok(Coverage { since, gaps })
+        let oldest_overwrite = since.max(self.now().before(self.overwrite_retention()));
+        let overwrites_since = head.overwrites_since.map(|time| WallTime(time).max(oldest_overwrite));
+        let mut overwrite_gaps = Vec::new();
+        if let Some(id) = query.overwrites() {
+            overwrite_gaps = self.dropped(query, id).await?;
+            let loss = head.overwrite_loss.filter(|loss| loss.last >= query.since.max(oldest_overwrite).0);
+            overwrite_gaps.extend(loss.map(|loss| Gap::Lost { first: WallTime(loss.first), last: WallTime(loss.last) }));
+        }
+        Ok(Coverage { since, gaps, overwrites_since, overwrite_gaps })
     }
 
-    /// The summaries of the entries that the size limit has removed in the query's period. An empty `bucket` selects the
-    /// tenant's summaries that name no bucket.
-    async fn dropped_since(&self, query: &HistoryQuery, bucket: &str) -> StoreResult<Vec<DroppedRecord>> {
-        let prefix = rows::prefix(query.tenant, bucket, Section::Dropped);
-        let mut summaries = Vec::new();
+    /// What the size limit has removed under `id` in the query's period.
+    async fn dropped(&self, query: &HistoryQuery, id: TenantId) -> StoreResult<Vec<Gap>> {
+        let Some(bucket) = &query.bucket else { return self.summaries(query, id, &id.0.to_be_bytes(), Gap::Dropped).await };
+        let mut gaps = self.summaries(query, id, &rows::prefix(id, bucket.as_str(), Section::Dropped), Gap::Dropped).await?;
+        gaps.extend(self.summaries(query, id, &rows::prefix(id, "", Section::Dropped), Gap::DroppedInTenant).await?);
+        Ok(gaps)
+    }
+
+    /// Turns the summaries of the query's period whose keys start with `prefix` into gaps.
+    async fn summaries(
+        &self,
+        query: &HistoryQuery,
+        id: TenantId,
+        prefix: &[u8],
+        gap: fn(DroppedRecord) -> Gap,
+    ) -> StoreResult<Vec<Gap>> {
+        let mut gaps = Vec::new();
         let mut from = Some(Bytes::new());
         while let Some(start) = from {
-            let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
-            for (_, value) in &found.page.entries {
+            let found = NOTE.entries(self.core.notes(), prefix, &start, PAGE).await.map_err(store_error)?;
+            let mut skip_to = Bytes::new();
+            for (key, value) in &found.page.entries {
+                if let Some((bucket, Section::Changes)) = rows::split(key) {
+                    skip_to = rows::after_changes(id, bucket);
+                    continue;
+                }
                 let dropped = DroppedRecord::decode(value)?;
                 if dropped.last >= query.since {
-                    summaries.push(dropped);
+                    gaps.push(gap(dropped));
                 }
             }
-            from = found.next;
+            from = found.next.map(|next| next.max(skip_to));
         }
-        Ok(summaries)
+        Ok(gaps)
     }
 
     /// Makes all gateways save the entries that they have in memory, as far as they respond.
@@ -226,55 +261,100 @@ impl History {
 
     /// Reads one page.
     pub async fn page(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
-        let mut page = self.search(query).await?;
+        let mut search = Search { query, until: Instant::now() + SEARCH_TIME, found: BTreeMap::new(), next: None };
+        self.search(&mut search, query.tenant).await?;
+        if let Some(id) = query.overwrites() {
+            self.search(&mut search, id).await?;
+        }
+        let mut changes: Vec<_> = search.found.into_values().map(|(_, change)| change).collect();
         // The entries need sorting, because the rows of different callers and gateways overlap by a few seconds.
-        page.changes.sort_by_key(|change| std::cmp::Reverse(change.entry.time));
-        Ok(page)
+        changes.sort_by_key(|change| std::cmp::Reverse(change.entry.time));
+        Ok(HistoryPage { changes, next: search.next })
     }
 
-    async fn search(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
-        let prefix = rows::prefix(query.tenant, query.bucket.as_str(), Section::Changes);
-        let first = query.from.map_or_default(|position| position.key(&prefix));
-        let until = Instant::now() + SEARCH_TIME;
-        let mut changes = Vec::new();
-        let mut from = Some(first.clone());
-        while let Some(start) = from {
+    /// Adds the rows under `id` to the search. It skips the rows of each bucket that are before or after the page.
+    async fn search(&self, search: &mut Search<'_>, id: TenantId) -> StoreResult<()> {
+        let query = search.query;
+        let start_in =
+            |bucket: &str| query.from.map_or_default(|position| position.key(&rows::prefix(id, bucket, Section::Changes)));
+        let (prefix, mut start) = match &query.bucket {
+            Some(bucket) => (rows::prefix(id, bucket.as_str(), Section::Changes), start_in(bucket.as_str())),
+            None => (id.0.to_be_bytes().to_vec(), Bytes::new()),
+        };
+        loop {
             let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
-            for (key, value) in found.page.entries {
-                let Some(row) = Position::of_key(&key).filter(|row| row.time >= query.since) else {
-                    return Ok(HistoryPage { changes, next: None });
-                };
-                // The first rows are always read, so that every page makes progress.
-                if start > first && Instant::now() >= until {
-                    return Ok(HistoryPage { changes, next: Some(row) });
-                }
-                let HistoryRecord { operation, caller, entries } = HistoryRecord::decode(&value)?;
-                if query.access_key_id.is_some() && query.access_key_id != caller.access_key_id {
-                    continue;
-                }
-                let (operation, detail) = Detail::split(&operation);
-                let already_returned = match query.from {
-                    Some(position) if key == first => position.index,
-                    _ => 0,
-                };
-                for (index, entry) in entries.into_iter().rev().enumerate().skip(already_returned) {
-                    if entry.time < query.since || !query.selection.has(operation, &detail, &entry.key) {
-                        continue;
-                    }
-                    if changes.len() >= query.limit {
-                        return Ok(HistoryPage { changes, next: Some(Position { index, ..row }) });
-                    }
-                    changes.push(Change {
-                        operation: operation.to_owned(),
-                        detail: detail.clone(),
-                        caller: caller.clone(),
-                        entry,
-                    });
+            let mut last = None;
+            for (key, value) in &found.page.entries {
+                if let (Some((bucket, Section::Changes)), Some(row)) = (rows::split(key), Position::of_key(key)) {
+                    search.add(bucket, row, value)?;
+                    last = Some((bucket, row));
                 }
             }
-            from = found.next;
+            let Some(next) = found.next else { return Ok(()) };
+            start = next;
+            if let Some((bucket, row)) = last {
+                search.end_if_late(row);
+                if search.is_after_page(row) && query.bucket.is_some() {
+                    return Ok(());
+                }
+                start = start.max(if search.is_after_page(row) { rows::after_changes(id, bucket) } else { start_in(bucket) });
+            }
             tokio::task::yield_now().await;
         }
-        Ok(HistoryPage { changes, next: None })
+    }
+}
+
+/// Merges the rows of buckets, and those of overwrites and of other changes, into one page.
+struct Search<'a> {
+    query: &'a HistoryQuery,
+    until: Instant,
+    /// The entries before `next`, by [`Position::order`].
+    found: BTreeMap<(u64, u64, u64, usize), (Position, Change)>,
+    next: Option<Position>,
+}
+
+impl Search<'_> {
+    fn is_after_page(&self, position: Position) -> bool {
+        position.time < self.query.since || self.next.is_some_and(|next| position.order() >= next.order())
+    }
+
+    /// Ends the page before this row if the time is up. The row must follow the page's start, so that every page makes progress.
+    fn end_if_late(&mut self, row: Position) {
+        if Instant::now() >= self.until
+            && !self.is_after_page(row)
+            && self.query.from.is_none_or(|from| row.order() > from.order())
+        {
+            self.found.retain(|order, _| *order < row.order());
+            self.next = Some(row);
+        }
+    }
+
+    fn add(&mut self, bucket: &str, row: Position, value: &Bytes) -> StoreResult<()> {
+        let query = self.query;
+        let is_before_page = |index| query.from.is_some_and(|from| Position { index, ..row }.order() < from.order());
+        if self.is_after_page(row) || is_before_page(usize::MAX) {
+            return Ok(());
+        }
+        let HistoryRecord { operation, caller, entries } = HistoryRecord::decode(value)?;
+        if query.access_key_id.is_some() && query.access_key_id != caller.access_key_id {
+            return Ok(());
+        }
+        let (operation, detail) = Detail::split(&operation);
+        for (index, entry) in entries.into_iter().rev().enumerate() {
+            let position = Position { index, ..row };
+            if self.is_after_page(position) {
+                break;
+            }
+            if is_before_page(index) || entry.time < query.since || !query.selection.has(operation, &detail, &entry.key) {
+                continue;
+            }
+            let (bucket, operation) = (bucket.to_owned(), operation.to_owned());
+            let change = Change { bucket, operation, detail: detail.clone(), caller: caller.clone(), entry };
+            self.found.insert(position.order(), (position, change));
+            if self.found.len() > query.limit {
+                self.next = self.found.pop_last().map(|(_, (position, _))| position);
+            }
+        }
+        Ok(())
     }
 }

@@ -136,16 +136,20 @@ impl Recording<'_> {
     }
 }
 
+/// The author as a tenant's history names it. The key of another tenant is anonymous there (A2).
+pub(super) fn caller_in(tenant: TenantId, author: &Author) -> Caller {
+    match author.tenant() {
+        Some(own) if own != tenant => {
+            Caller { name: ANONYMOUS.to_owned(), address: author.caller().address, ..Caller::default() }
+        }
+        _ => author.caller(),
+    }
+}
+
 impl RunningCommit<'_> {
     fn add(&self, detail: &Detail, entries: Vec<HistoryEntry>) {
         let Self { history, author, name, .. } = self;
-        let caller = match author.tenant() {
-            // The key of another tenant is anonymous here (A2).
-            Some(own) if own != name.tenant => {
-                Caller { name: ANONYMOUS.to_owned(), address: author.caller().address, ..Caller::default() }
-            }
-            _ => author.caller(),
-        };
+        let caller = caller_in(name.tenant, author);
         let operation = detail.join(author.operation());
         let is_settings = entries.iter().all(|entry| entry.key.is_empty());
         history.add(Source { tenant: name.tenant, bucket: name.bucket.clone(), operation, caller, is_settings }, entries);

@@ -1,7 +1,7 @@
 //! The keys of the history's entries in its note.
 //!
 //! A key has the tenant's ID, the bucket's name, a zero byte and a section. A bucket's rows follow in the order of a query, the
-//! newest first.
+//! newest first. The rows of overwrites are under another ID ([`overwrites_of`]).
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,6 +13,25 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The page size for rows.
 pub(super) const PAGE: u32 = 250;
+
+/// No tenant's ID has this bit, because the IDs are sequence numbers.
+const OVERWRITES: u64 = 1 << 63;
+
+/// The ID under which a tenant's overwrites are stored. Pruning treats it as another tenant, so overwrites have their own size
+/// limit and their own summaries (H3).
+pub(super) fn overwrites_of(tenant: TenantId) -> TenantId {
+    TenantId(tenant.0 | OVERWRITES)
+}
+
+/// Whether the rows under this ID are overwrites.
+pub(super) fn has_overwrites(id: TenantId) -> bool {
+    id.0 & OVERWRITES != 0
+}
+
+/// The tenant whose rows are under this ID.
+pub(super) fn owner_of(id: TenantId) -> TenantId {
+    TenantId(id.0 & !OVERWRITES)
+}
 
 /// What a row holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +56,11 @@ pub struct Position {
 }
 
 impl Position {
+    /// Sorts the entries of all buckets as the keys sort those of one.
+    pub(super) fn order(self) -> (u64, u64, u64, usize) {
+        (!self.time.0, self.writer, !self.number, self.index)
+    }
+
     /// The key of its row, which starts with the [`prefix`] of the bucket's changes. The bits of the time and of the number are
     /// inverted, so that newer rows sort first.
     pub(super) fn key(self, prefix: &[u8]) -> Bytes {
@@ -70,6 +94,11 @@ impl FromStr for Position {
 /// The start of the keys of one section. An empty bucket name stands for all buckets of the tenant.
 pub(super) fn prefix(tenant: TenantId, bucket: &str, section: Section) -> Vec<u8> {
     [&tenant.0.to_be_bytes(), bucket.as_bytes(), &[0, section as u8]].concat()
+}
+
+/// A key that sorts after all changes of a bucket, and before the rows of the next one.
+pub(super) fn after_changes(tenant: TenantId, bucket: &str) -> Bytes {
+    [prefix(tenant, bucket, Section::Changes), vec![0xff; 25]].concat().into()
 }
 
 /// The key under which the dropped entries of a caller are counted. In a bucket, each access key has its own.

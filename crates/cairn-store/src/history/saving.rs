@@ -16,7 +16,7 @@ use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{Caller, HistoryEntry, HistoryRecord};
-use cairn_types::{BucketName, Now, TenantId};
+use cairn_types::{BucketName, Now, StoreFormat, TenantId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -36,6 +36,8 @@ const COMMIT_BYTES: usize = 1 << 20;
 /// Once the pending entries take `1 / BACKPRESSURE_SHARE` of their memory limit, a deletion first waits for a save. A flood of
 /// deletions then cannot make the gateway lose entries.
 const BACKPRESSURE_SHARE: usize = 4;
+/// Overwrites may take this fraction of the memory limit in addition. They never wait for a save.
+const OVERWRITES_SHARE: usize = 4;
 /// What an entry takes in memory, and a row in the catalog, beside their texts.
 pub(super) const OVERHEAD_BYTES: usize = 128;
 /// The most memory of the entries of one row.
@@ -73,6 +75,12 @@ pub(super) struct Head {
     /// Until when a gateway of release 0.5.0, which records less, may have served. Such a gateway drops this field when it saves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub older_until: Option<u64>,
+    /// Since when overwrites are recorded. `None` before format 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overwrites_since: Option<u64>,
+    /// Spans the periods in which gateways have lost entries of overwrites, and no others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overwrite_loss: Option<Period>,
 }
 
 /// A gateway on the list.
@@ -90,6 +98,14 @@ pub(super) struct Period {
     pub last: u64,
 }
 
+impl Period {
+    /// Extends `period`, so that it includes this one.
+    fn add_to(self, period: &mut Option<Self>) {
+        let Self { first, last } = period.unwrap_or(self);
+        *period = Some(Self { first: first.min(self.first), last: last.max(self.last) });
+    }
+}
+
 impl Head {
     pub(super) fn new(since: u64) -> Self {
         Self { since, older_until: Some(0), ..Self::default() }
@@ -99,8 +115,8 @@ impl Head {
     fn correct(&mut self, now: Now) {
         let latest = now.wall.0.max(now.catalog.0);
         let saves = self.writers.values_mut().map(|writer| &mut writer.saved);
-        let losses = self.losses.iter_mut().flat_map(|loss| [&mut loss.first, &mut loss.last]);
-        for time in saves.chain(losses).chain(&mut self.older_until).chain([&mut self.since]) {
+        let losses = self.losses.iter_mut().chain(&mut self.overwrite_loss).flat_map(|loss| [&mut loss.first, &mut loss.last]);
+        for time in saves.chain(losses).chain(&mut self.older_until).chain(&mut self.overwrites_since).chain([&mut self.since]) {
             if *time > latest + Now::TOLERANCE.as_millis() as u64 {
                 *time = latest;
             }
@@ -154,10 +170,13 @@ pub(super) struct Source {
 #[derive(Default)]
 pub(super) struct Pending {
     entries: BTreeMap<Source, Vec<HistoryEntry>>,
+    /// The memory of the entries other than overwrites.
     bytes: usize,
+    overwrite_bytes: usize,
     since: Option<Instant>,
     /// The period in which entries were lost, if the note does not record that loss yet.
     loss: Option<Period>,
+    overwrite_loss: Option<Period>,
     /// The entries that were lost since the start.
     lost: u64,
 }
@@ -181,6 +200,9 @@ pub(super) struct Saver {
     /// The rows that the catalog has not acknowledged. Their keys are fixed, so a repeated commit adds nothing.
     rows: VecDeque<Row>,
     loss: Option<Period>,
+    overwrite_loss: Option<Period>,
+    /// Whether the store has format 6. Until then, the entries of overwrites are discarded (U1).
+    saves_overwrites: bool,
     last_row: u64,
     /// The saved bytes of each tenant that [`Head::added`] lacks.
     unreported: BTreeMap<u64, u64>,
@@ -234,6 +256,9 @@ impl History {
     pub async fn close(&self) {
         // The lock is never released, so no later change can start.
         let is_idle = self.changes.try_write().map(std::mem::forget).is_ok();
+        if self.writes.try_write().map(std::mem::forget).is_err() {
+            self.lose_overwrites(&mut self.pending.lock());
+        }
         let occasion = if is_idle { Occasion::Stop } else { Occasion::Query };
         if !matches!(tokio::time::timeout(DELAY, self.save(occasion)).await, Ok(Ok(()))) {
             tracing::warn!("cannot save the last entries of the bucket history; it will report a gap");
@@ -251,6 +276,22 @@ impl History {
         }
         pending.bytes += entries.iter().map(bytes_of).sum::<usize>();
         pending.entries.entry(source).or_default().extend(entries);
+    }
+
+    pub(super) fn add_overwrite(&self, source: Source, entry: HistoryEntry) {
+        let mut pending = self.pending.lock();
+        pending.since.get_or_insert_with(Instant::now);
+        if pending.overwrite_bytes >= self.core.config.buffers.history / OVERWRITES_SHARE {
+            self.lose_overwrites(&mut pending);
+        } else {
+            pending.overwrite_bytes += bytes_of(&entry);
+            pending.entries.entry(source).or_default().push(entry);
+        }
+    }
+
+    fn lose_overwrites(&self, pending: &mut Pending) {
+        let now = self.now().0;
+        Period { first: now, last: now }.add_to(&mut pending.overwrite_loss);
     }
 
     /// Waits briefly for a save if the gateway is not listed yet, or much is unsaved. No change fails because of the history.
@@ -285,6 +326,9 @@ impl History {
         while !saver.rows.is_empty() {
             self.commit(saver, |_| {}).await?;
         }
+        if !saver.saves_overwrites {
+            saver.saves_overwrites = with_timeout(self.core.config.catalog_deadline, catalog.format()).await? >= StoreFormat::V6;
+        }
         let writer = Writer { saved: self.now().0, acknowledged: queries };
         self.take_pending(saver);
         self.commit_and_report(saver, writer, occasion).await?;
@@ -298,7 +342,7 @@ impl History {
     fn are_entries_due(&self, occasion: Occasion) -> bool {
         let pending = self.pending.lock();
         let has_waited = |since: Instant| occasion == Occasion::Query || since.elapsed() >= DELAY;
-        pending.bytes >= COMMIT_BYTES || pending.since.is_some_and(has_waited)
+        pending.bytes + pending.overwrite_bytes >= COMMIT_BYTES || pending.since.is_some_and(has_waited)
     }
 
     /// Commits all rows. The last commit also updates this gateway on the list, or removes it when it stops.
@@ -329,13 +373,20 @@ impl History {
         let entries = {
             let pending = &mut *self.pending.lock();
             pending.bytes = 0;
+            pending.overwrite_bytes = 0;
             pending.since = None;
+            if let Some(loss) = pending.overwrite_loss.take().filter(|_| saver.saves_overwrites) {
+                loss.add_to(&mut saver.overwrite_loss);
+            }
             if let Some(loss) = pending.loss.take() {
                 saver.loss.get_or_insert(loss).last = loss.last;
             }
             std::mem::take(&mut pending.entries)
         };
         for (Source { tenant, bucket, operation, caller, .. }, entries) in entries {
+            if rows::has_overwrites(tenant) && !saver.saves_overwrites {
+                continue;
+            }
             let prefix = rows::prefix(tenant, bucket.as_str(), Section::Changes);
             let mut entries = entries.into_iter().peekable();
             while entries.peek().is_some() {
@@ -358,7 +409,7 @@ impl History {
     async fn commit(&self, saver: &mut Saver, change: impl Fn(&mut Head) + Send + Sync) -> CatalogResult<()> {
         let rows = first_commit(&saver.rows);
         let now = self.now().0;
-        let loss = saver.loss;
+        let (loss, overwrite_loss, saves_overwrites) = (saver.loss, saver.overwrite_loss, saver.saves_overwrites);
         let catalog = with_timeout(self.core.config.catalog_deadline, self.core.catalog.time()).await?;
         let clocks = Now { catalog, wall: self.now() };
         // Each tenant's bytes in these rows, with its unreported bytes from earlier commits.
@@ -380,6 +431,14 @@ impl History {
             }
             head.losses.extend(loss);
             head.losses.dedup();
+            if saves_overwrites {
+                head.overwrites_since.get_or_insert(now);
+            }
+            if let Some(loss) = overwrite_loss {
+                let oldest = clocks.wall.before(self.overwrite_retention()).0;
+                head.overwrite_loss.take_if(|earlier| earlier.last < oldest);
+                loss.add_to(&mut head.overwrite_loss);
+            }
             change(&mut head);
             head.correct(clocks);
             head.trim(clocks, self.config.retention);
@@ -390,6 +449,7 @@ impl History {
         let count = rows.len();
         saver.saved += saver.rows.drain(..count).map(|row| row.entries as u64).sum::<u64>();
         saver.loss = None;
+        saver.overwrite_loss = None;
         for (tenant, bytes) in added {
             saver.unreported.insert(tenant, if is_reported(bytes) { 0 } else { bytes });
         }

@@ -407,6 +407,11 @@ impl SettingsCache {
         self.find_bucket(core, BucketKey::Id(id), &|found| found.record.trashed.is_none().then_some(found)).await
     }
 
+    /// The bucket as it was last read, which may be outdated.
+    pub(crate) fn last_seen_bucket(&self, id: BucketId) -> Option<Arc<Bucket>> {
+        self.state.lock().buckets.get(&BucketKey::Id(id)).map(|entry| Arc::clone(&entry.value))
+    }
+
     async fn find_bucket(&self, core: &Core, key: BucketKey, accept: &AcceptBucket<'_>) -> StoreResult<Option<Arc<Bucket>>> {
         let confirmed = self.confirmed(core).await?;
         match self.cached(|state| state.current_bucket(&key, confirmed.epoch)) {

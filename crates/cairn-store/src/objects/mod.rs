@@ -74,6 +74,7 @@ impl Store {
         let encryption = body.encryption();
         let attributes =
             VersionAttributes { etag: digests.etag, checksum: digests.checksum, metadata, tags, storage_class, lock };
+        let recording = self.record_write(author, bucket, &key).await?;
         let written = self.core.commit_body(author, stored, |catalog, session, content| {
             catalog.put_version(catalog::PutVersion {
                 event,
@@ -87,6 +88,7 @@ impl Store {
         });
         let began = Instant::now();
         let written = written.await;
+        recording.end(&written);
         self.core.replicator.clients().record(ClientOperation::Commit, began.elapsed());
         written.map_err(store_error)
     }
@@ -181,7 +183,10 @@ impl Store {
             REWIND => self.core.record_restore(author, self.history_name(request.bucket).await?, request.source.clone()).await,
             _ => Recording::default(),
         };
+        let key = request.key.clone();
+        let write = self.record_write(author, request.bucket, &key).await?;
         let written = self.commit_copy(author, from, request).await;
+        write.end(&written);
         recording.end(&written);
         written
     }
@@ -318,8 +323,14 @@ impl Store {
             condition: request.condition,
         };
         let mut retries = self.core.retry_budget();
+        let mut recording = Some(self.record_write(author, request.upload.bucket, &request.upload.key).await?);
         loop {
-            match self.core.change_by(author, |catalog| catalog.complete_upload(request.clone())).await {
+            let written = self.core.change_by(author, |catalog| catalog.complete_upload(request.clone())).await;
+            // A repeated completion does not tell whether the first one overwrote.
+            if let Some(first) = recording.take() {
+                first.end(&written);
+            }
+            match written {
                 // A completion is idempotent, so it is safe to retry.
                 Err(StoreError::OutcomeUnknown(_)) if retries.pause().await => {}
                 result => return result,

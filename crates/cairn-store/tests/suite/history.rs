@@ -39,7 +39,7 @@ async fn serving() -> (World, Arc<History>) {
 
 fn query(world: &World) -> HistoryQuery {
     let tenant = world.bucket.tenant;
-    let bucket = world.bucket.name.clone();
+    let bucket = Some(world.bucket.name.clone());
     HistoryQuery {
         tenant,
         bucket,

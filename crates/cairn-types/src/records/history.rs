@@ -1,4 +1,4 @@
-//! The rows of the bucket history: who deleted keys or changed settings (ADR 72).
+//! The rows of the bucket history: who deleted or overwrote keys, or changed settings (ADR 72).
 
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ pub struct Caller {
 /// What a change did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It deleted an object or a version permanently.
+    /// It deleted an object or a version.
     Deleted,
     /// It added a delete marker.
     MarkerAdded,
@@ -34,6 +34,8 @@ pub enum Effect {
     Changed,
     /// Its commit was sent, and the gateway did not learn the outcome.
     Unknown,
+    /// It wrote this version over a current one. Only format 6 stores it.
+    Overwritten,
 }
 
 /// One change.
@@ -134,7 +136,9 @@ impl Field for HistoryRecord {
     }
 }
 
-numbered!(Effect, "an effect" { 1 => Deleted, 2 => MarkerAdded, 3 => MarkerRemoved, 4 => Changed, 5 => Unknown });
+numbered!(Effect, "an effect" {
+    1 => Deleted, 2 => MarkerAdded, 3 => MarkerRemoved, 4 => Changed, 5 => Unknown, 6 => Overwritten
+});
 fields!(Caller { name, access_key_id, session, address });
 fields!(DroppedRecord { caller, count, first, last });
 record!(HistoryRecord, "history");

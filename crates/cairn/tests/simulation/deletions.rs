@@ -308,7 +308,7 @@ impl Gateway {
     async fn report(&self, Name { tenant, bucket }: Name) -> Reported {
         let query = HistoryQuery {
             tenant,
-            bucket,
+            bucket: Some(bucket),
             selection: Selection::All,
             access_key_id: None,
             since: WallTime::default(),

@@ -171,7 +171,7 @@ pub struct Excused {
     pub in_gap: usize,
 }
 
-/// Checks that each event has its entry or falls in a gap, and that each entry of a key has its event.
+/// Checks that each event has its entry or falls in a gap, and that each entry of a key has its event, except for overwrites.
 pub fn compare(events: &[Event], mut histories: BTreeMap<Name, Reported>) -> Result<Excused, String> {
     let mut excused = Excused::default();
     // Two `null` markers of one moment look alike, and the exact entry belongs to the acknowledged one.
@@ -204,7 +204,9 @@ pub fn compare(events: &[Event], mut histories: BTreeMap<Name, Reported>) -> Res
         }
     }
     let mut rest = histories.values().flat_map(|history| &history.changes);
-    match rest.find(|change| !change.entry.key.is_empty() && change.entry.effect != Effect::Unknown) {
+    match rest
+        .find(|change| !change.entry.key.is_empty() && !matches!(change.entry.effect, Effect::Unknown | Effect::Overwritten))
+    {
         Some(change) => Err(format!("no event: {change:?}")),
         None => Ok(excused),
     }
