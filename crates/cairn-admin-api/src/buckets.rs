@@ -42,7 +42,8 @@ crate::endpoint::endpoints! {
         = post("/v1/buckets/{name}/object-lock", "set a bucket's Object Lock").fails(&[NotFound]).for_tenant(Selector::Query)
             .conditional_on("getBucket");
 
-    /// Delete a bucket that has no versions or delete markers, and abort its multipart uploads.
+    /// Delete a bucket that has no versions or delete markers, and abort its multipart uploads. If it has kept versions, it
+    /// stays in the trash for its undo period.
     DeleteBucket path(name: BUCKET) query(BucketRemoval) -> Empty, outage: Bucket
         = delete("/v1/buckets/{name}", "delete a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query).removes_bucket();
 
@@ -215,6 +216,9 @@ pub struct Bucket {
     /// Its rate limits. Absent if it has none, or if `problem` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<crate::RateLimit>,
+    /// Its own undo period, which is 0 for none. Absent if the store's period applies, or if `problem` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo_period_seconds: Option<u64>,
     /// Whether a public policy, prefix or bucket ACL is in effect. It is unknown, and `false`, if `problem` is set.
     #[serde(default)]
     pub public: bool,
@@ -270,6 +274,9 @@ pub struct TrashedBucket {
     pub objects: u64,
     /// The size in bytes of all versions and incomplete multipart uploads.
     pub total_bytes: u64,
+    /// The number of its kept versions, which a rewind can bring back after the bucket is restored.
+    #[serde(default)]
+    pub kept_versions: u64,
 }
 
 /// A request to restore a bucket from the trash.

@@ -399,6 +399,9 @@ pub struct RewindBucket {
     /// Only keys with this prefix change.
     #[serde(default)]
     pub prefix: String,
+    /// Only this key changes. It excludes `prefix`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// Whether to change the bucket. The gateway then keeps the position, and its counts are totals.
     #[serde(default)]
     pub apply: bool,
@@ -425,7 +428,7 @@ pub struct Rewind {
     pub unchanged: u64,
     /// The keys that get their earlier version back.
     pub restored: u64,
-    /// The keys that did not exist then, and get a delete marker.
+    /// The keys that did not exist then, and are deleted. With versioning, they get a delete marker.
     pub removed: u64,
     /// The keys that were written after the rewind started, and are left alone.
     pub skipped: u64,
@@ -433,6 +436,9 @@ pub struct Rewind {
     pub uncertain: u64,
     /// Whether the bucket's history may lack versions of that time.
     pub may_be_incomplete: bool,
-    /// The time from which the history is known to be complete, if that is after `to`.
+    /// The first time after `to` for which the history is known to be complete, unless it is complete for `to`.
     pub complete_since: Option<String>,
+    /// Whether the bucket's versioning is off or suspended. The uncertain keys are then left alone.
+    #[serde(default)]
+    pub unversioned: bool,
 }

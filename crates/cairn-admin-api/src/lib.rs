@@ -44,6 +44,7 @@ mod storage_classes;
 mod tenants;
 pub mod tokens;
 mod trace;
+mod undo;
 mod unreachable;
 mod upgrade;
 mod usage;
@@ -88,7 +89,7 @@ macro_rules! resources {
 resources! {
     audit, backup, buckets, changes, console, drains, encryption, entities, explain, history, identity_imports, imports, jobs,
     keys, lifecycle, manifests, metering, migration, openapi, promotion, public_access, redundancy, remotes, storage_classes,
-    tenants, trace, upgrade, usage, warnings, zones,
+    tenants, trace, undo, upgrade, usage, warnings, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

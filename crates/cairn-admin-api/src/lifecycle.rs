@@ -14,6 +14,7 @@ crate::endpoint::endpoints! {
 
     /// Count or delete a bucket's noncurrent versions or incomplete uploads of any age. No rule is stored. Versions stay if
     /// Object Lock protects them or their replication is unfinished. Repeat the request until the response has no `next`.
+    /// The deleted versions become kept versions, so call `purgeKeptVersions` afterwards to free their space.
     ExpireNow path(name: BUCKET) query(InTenant) body(ExpireNow) -> LifecyclePreview, outage: Bucket
         = post("/v1/buckets/{name}/expire", "delete noncurrent versions or incomplete uploads")
             .fails(&[NotFound, InUse]).for_tenant(Selector::Query).locking(&[crate::Lock::Bulk]);

@@ -86,6 +86,16 @@ pub fn bucket(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().trim_start_matches("s3://").trim_end_matches('/').to_owned())
 }
 
+/// Parses an undo period, which is zero for `none`. It does not take `unlimited`, which would mean the opposite.
+pub fn undo_period(text: &str) -> Result<Duration, String> {
+    if ["none", "off"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
+        return Ok(Duration::ZERO);
+    }
+    value::check_not_ambiguous(text).map_err(|error| error.to_string())?;
+    let longest = Duration::from_secs(cairn_admin_api::UNDO_PERIOD_SECONDS_MAX);
+    value::duration_in(Duration::ZERO..=longest)(text).map_err(|error| format!("{error}, or none"))
+}
+
 /// Parses a key prefix. It rejects an S3 URL, which would silently match no key.
 pub fn prefix(text: &str) -> Result<String, &'static str> {
     if text.trim_start().to_ascii_lowercase().starts_with("s3://") {

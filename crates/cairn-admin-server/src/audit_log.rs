@@ -209,6 +209,7 @@ logged_inputs! {
     accept_data_loss = "/acceptDataLoss",
     max_retention_days = "/days",
     grace_seconds = "/graceSeconds",
+    period_seconds = "/periodSeconds",
     overlap_seconds = "/overlapSeconds",
     noncurrent_versions = "/noncurrentVersions",
     uploads = "/uploads",

@@ -1,6 +1,8 @@
 //! The locks that order a gateway's mutations.
 
-use cairn_admin_api::endpoints::{ChangeEntity, CreateEntity, ExpireNow, RewindBucket, RotateKey, SetBucketConfig};
+use cairn_admin_api::endpoints::{
+    ChangeEntity, CreateEntity, ExpireNow, PurgeKeptVersions, RewindBucket, RotateKey, SetBucketConfig,
+};
 use cairn_admin_api::{Endpoint as _, Lock, Operation};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -9,12 +11,13 @@ use crate::caller::Caller;
 
 /// The mutations that a tenant can make slow, with a large document, a long history or many buckets. They are safe without locks:
 /// their commits already detect conflicts, because other gateways do not share these locks.
-const LONG: [&str; 6] = [
+const LONG: [&str; 7] = [
     SetBucketConfig::OPERATION.name,
     CreateEntity::OPERATION.name,
     ChangeEntity::OPERATION.name,
     RewindBucket::OPERATION.name,
     ExpireNow::OPERATION.name,
+    PurgeKeptVersions::OPERATION.name,
     RotateKey::OPERATION.name,
 ];
 

@@ -320,6 +320,12 @@ pub struct ServeOptions {
     #[arg(default_value = "7d", value_parser = duration_in(Duration::ZERO..=days(3650)))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub trash_retention: Duration,
+    /// How long `bucket rewind` can bring back a deleted or overwritten object, unless its bucket has its own period; up to 365d,
+    /// or none
+    #[arg(id = "undo.period", long = "undo-period", env = "CAIRN_UNDO_PERIOD", value_name = "DURATION")]
+    #[arg(default_value = "1d", value_parser = cairn_admin_client::arguments::undo_period)]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub undo_period: Duration,
     /// How long the bucket history keeps a deletion or a change of settings; 1s to 3650d
     #[arg(id = "history.retention", long = "history-retention", env = "CAIRN_HISTORY_RETENTION", value_name = "DURATION")]
     #[arg(default_value = "30d", value_parser = parse_history_retention)]

@@ -175,5 +175,5 @@ JOBS = {
         volume-index wal-switch write-probe""",
     UNAFFECTED: """backup-schedule certificates console-sessions console-traffic history history-pruning metering rate-limits
         trace vault-check""",
-    SKIPS: "bucket-names bucket-sizes import server-access-logs tenant-deletion",
+    SKIPS: "bucket-names bucket-sizes import server-access-logs tenant-deletion undo",
 }

@@ -183,7 +183,7 @@ JOBS = {
         rate-limits recovery repair repair-pace server-access-logs trace write-probe""",
     # A zone counts as offline until a new gateway has reached it, and the survey scans meanwhile.
     PAGED: """bucket-sizes delivery history-pruning lifecycle orphans scrub storage-classes tenant-deletion
-        survey trash volume-index""",
+        survey trash undo volume-index""",
     EACH: "audit",
 }
 # The jobs whose scan the test waits for.

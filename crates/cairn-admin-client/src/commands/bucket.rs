@@ -35,7 +35,7 @@ pub enum BucketCommand {
         #[arg(long, ignore_case = true, requires = "document")]
         format: Option<bucket_show::Format>,
     },
-    /// Change a bucket's quota, rate limits, versioning, Object Lock or configuration, and keep the rest
+    /// Change a bucket's quota, rate limits, versioning, undo period, Object Lock or documents, and keep the rest
     ///
     /// Data above a new quota is kept. The limits of the tenant apply too.
     #[command(group = changes(), override_usage = "cairn admin bucket set <BUCKET> <OPTIONS>")]
@@ -50,18 +50,18 @@ pub enum BucketCommand {
     #[command(flatten)]
     #[allow(missing_docs, reason = "each of its subcommands has its own help")]
     Access(BucketAccessCommand),
-    /// Delete a bucket; one that is not empty goes to the trash
+    /// Delete a bucket; one that has objects or kept versions goes to the trash
     ///
     /// The name can be reused at once. A bucket in the trash can be restored until the date that `cairn admin trash list` shows.
     Delete(BucketArguments),
-    /// Show who deleted keys or changed the bucket's settings, when and from where
+    /// Show who deleted or overwrote keys or changed settings, when and from where
     ///
-    /// It works for a deleted bucket too, and says if changes may be missing.
+    /// It works for a deleted bucket or a whole tenant too, and says if changes may be missing.
     History(super::history::HistoryArguments),
-    /// Return a versioned bucket to how it was at an earlier time
+    /// Return a bucket, a prefix or one object to how it was at an earlier time
     ///
-    /// It only adds versions and delete markers, copies no data, and can be undone by another rewind. A version that was deleted
-    /// by its ID cannot come back.
+    /// It reaches back for the bucket's undo period, a day by default, and further if the bucket has versioning. It copies no
+    /// data, and can be undone by another rewind.
     Rewind(super::rewind::RewindArguments),
 }
 

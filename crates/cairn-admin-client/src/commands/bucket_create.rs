@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Bucket, BucketRemoval, Failure, FailureCode, NewBucket, PlannedSettings, Usage, Versioning, endpoints};
+use cairn_admin_api::{
+    Bucket, BucketRemoval, Failure, FailureCode, NewBucket, PlannedSettings, UndoPeriod, Usage, Versioning, endpoints,
+};
 use cairn_config::command::option;
 use cairn_config::value::format_size;
 use clap::Args;
@@ -13,7 +15,7 @@ use super::bucket_access::BucketArguments;
 use super::bucket_lock::LockOptions;
 use super::bucket_settings::{BucketSettings, Changes, Document, NOTIFICATION, QuotaOptions, notifies};
 use super::existing::{Existing, Found};
-use super::{Steps, account, bucket_show};
+use super::{Steps, account, bucket_show, undo};
 use crate::output::Output;
 use crate::render::{number, printable};
 use crate::{Client, ClientResult};
@@ -121,8 +123,9 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
     };
     let rates = changes.rates.missing(&mut found, current.rate.unwrap_or_default());
     let lock = missing_lock(changes.lock, &current, &mut found);
+    let undo_period = missing_undo_period(changes.undo_period, &current, &mut found);
     let documents = missing_documents(client, bucket, changes, &mut found).await?;
-    let missing = Changes { quota, rates, versioning, lock, documents, notify: Vec::new() };
+    let missing = Changes { quota, rates, versioning, undo_period, lock, documents, notify: Vec::new() };
     missing.apply(client, bucket, &mut Steps::default()).await?;
     let current = client.call(bucket.request(endpoints::GetBucket)).await?;
     output.warnings(&current.warnings);
@@ -141,6 +144,17 @@ fn missing_versioning(wanted: Option<bool>, current: &Bucket, found: &mut Found)
         found.differs(if wants_versioning { " --versioning on" } else { " --versioning off" });
     }
     None
+}
+
+/// Returns the undo period to set. A bucket that has its own period keeps it.
+fn missing_undo_period(wanted: Option<UndoPeriod>, current: &Bucket, found: &mut Found) -> Option<UndoPeriod> {
+    let wanted = wanted.filter(|wanted| wanted.period_seconds != current.undo_period_seconds)?;
+    let arguments = option("--undo-period", &undo::format_period(wanted.period_seconds));
+    if current.undo_period_seconds.is_some() {
+        found.differs(&arguments);
+        return None;
+    }
+    found.lacks(&arguments).then_some(wanted)
 }
 
 /// Returns the Object Lock options to set. A bucket that has Object Lock already, or suspended versioning, gets none.

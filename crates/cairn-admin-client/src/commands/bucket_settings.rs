@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cairn_admin_api::{
     Bucket, BucketConfigDocument, Failure, FailureCode, PlannedSettings, Quota, RateLimit, Revision, SetBucketConfig,
-    SetVersioning, Versioning, endpoints,
+    SetVersioning, UndoPeriod, Versioning, endpoints,
 };
 use cairn_config::value;
 use clap::Args;
@@ -54,6 +54,11 @@ pub struct BucketSettings {
     #[arg(long, value_name = "BOOL", group = CHANGES, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "on")]
     versioning: Option<bool>,
+    /// How long `bucket rewind` can bring back deleted and overwritten objects, such as 3d, or none, or default
+    ///
+    /// A shorter period permanently deletes the older kept versions.
+    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = super::undo::parse_period)]
+    undo_period: Option<UndoPeriod>,
     #[command(flatten)]
     lock: LockOptions,
     /// Send an event for each new or deleted object to this webhook or Kafka remote; can be repeated
@@ -106,6 +111,7 @@ pub struct Changes {
     pub quota: QuotaOptions,
     pub rates: RateOptions,
     pub versioning: Option<bool>,
+    pub undo_period: Option<UndoPeriod>,
     pub lock: LockOptions,
     pub documents: Vec<Document>,
     /// The remotes to subscribe.
@@ -134,7 +140,15 @@ impl BucketSettings {
             return Err(Failure::invalid("Object Lock needs versioning, so leave out --versioning off"));
         }
         let versioning = if self.lock.turns_on() { self.versioning.or(Some(true)) } else { self.versioning };
-        Ok(Changes { quota: self.quota, rates: self.rates, versioning, lock: self.lock, documents, notify: self.notify })
+        Ok(Changes {
+            quota: self.quota,
+            rates: self.rates,
+            versioning,
+            undo_period: self.undo_period,
+            lock: self.lock,
+            documents,
+            notify: self.notify,
+        })
     }
 }
 
@@ -178,7 +192,8 @@ impl Changes {
         if !self.notify.is_empty() {
             documents.insert(NOTIFICATION.to_owned(), Some(subscribed(None, &self.notify)));
         }
-        let others = [is_new, self.quota.names_any(), self.rates.names_any(), self.versioning.is_some()];
+        let others =
+            [is_new, self.quota.names_any(), self.rates.names_any(), self.versioning.is_some(), self.undo_period.is_some()];
         let step_count = documents.len() + others.into_iter().filter(|is_step| *is_step).count();
         // A single request needs no separate check, because the gateway changes nothing if it rejects the request.
         if step_count <= 1 {
@@ -199,6 +214,10 @@ impl Changes {
         let current = client.call(bucket.request(endpoints::GetBucket)).await?;
         if let Some(problem) = current.problem {
             return Err(Failure::new(FailureCode::Unavailable, format!("the bucket's settings cannot be read: {problem}")));
+        }
+        // The gateway does not validate the period in advance, so a refusal must come before the other changes.
+        if let Some(period) = self.undo_period {
+            steps.record("undo period", client.call(bucket.change(endpoints::SetUndoPeriod, period)).await)?;
         }
         if self.rates.names_any() {
             let change = |old| Ok(bucket.change(endpoints::SetBucketLimits, self.rates.applied_to(old)));

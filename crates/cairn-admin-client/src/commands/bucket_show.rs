@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use cairn_admin_api::{
     BlockLevel, Bucket, BucketConfigDocument, DefaultRetention, Domain, Failure, KeyFilter, Page, PublicAccessBlocks, RateLimit,
-    RetentionMode, RoleFilter, TenantLimits, endpoints,
+    RetentionMode, RoleFilter, TenantLimits, Undo, endpoints,
 };
 use serde::Serialize;
 
 use super::bucket_access::{BucketArguments, list, plain_url};
 use super::lifecycle::rules::Rules;
-use super::{limits, public_access};
+use super::{limits, public_access, undo};
 use crate::output::Output;
 use crate::render::facts::{Facts, names};
 use crate::render::{self, bytes, count};
@@ -38,6 +38,7 @@ struct BucketReport<'a> {
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Settings {
+    undo: Option<Undo>,
     rate: Option<RateLimit>,
     tenant: Option<TenantLimits>,
     public_prefixes: Option<Vec<String>>,
@@ -96,6 +97,7 @@ fn describe(bucket: &Bucket, facts: &mut Facts) {
 async fn fetch(client: &Client, arguments: &BucketArguments, found: &Bucket, facts: &mut Facts) -> Settings {
     let tenant = || Some(found.tenant.clone());
     let bucket = || Some(found.name.clone());
+    let kept = client.call(arguments.request(endpoints::GetUndo)).await;
     let rate = client.call(arguments.request(endpoints::GetBucketLimits)).await;
     let inherited = client.call(endpoints::GetTenantLimits(found.tenant.clone())).await;
     let public = client.call(arguments.request(endpoints::GetPublicPrefixes)).await;
@@ -109,6 +111,7 @@ async fn fetch(client: &Client, arguments: &BucketArguments, found: &Bucket, fac
         client.list(endpoints::ListRoles(RoleFilter { tenant: tenant(), bucket: bucket(), ..RoleFilter::default() })).await;
     let roles = roles.map(|all| all.into_iter().map(|role| role.name).collect::<Vec<_>>());
     Settings {
+        undo: facts.fetched("Undo period", kept, undo::summary),
         rate: facts.fetched("Rate limits", rate, |rate| limits::summary(limits::rates(*rate))),
         tenant: facts.fetched("Tenant", inherited, limits::inherited),
         public_prefixes: facts.fetched("Public prefixes", public, list).map(|public| public.prefixes),

@@ -28,7 +28,7 @@ pub enum LifecycleCommand {
     /// Expire a bucket's objects by age, or replace all its rules
     ///
     /// An age replaces that expiry in the rules for exactly this prefix, and keeps the rest. The value now deletes at once, and
-    /// changes no rule.
+    /// changes no rule. With --expire-noncurrent, it also purges the versions that are kept for a rewind.
     Set(SetArguments),
     /// Show a bucket's rules, and how many objects and bytes they would delete now
     Show(BucketArguments),
@@ -82,7 +82,7 @@ fn age(text: &str) -> Result<Age, String> {
 }
 
 /// Parses `--prefix`. An empty prefix is rejected, so that an unset shell variable cannot expire the whole bucket.
-fn parse_prefix(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_prefix(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || text.starts_with('/') || text.contains(|c: char| c == '*' || c.is_control()) {
         return Err("expected the literal start of a key, such as logs/, without a leading slash or a wildcard");
     }
@@ -240,7 +240,7 @@ async fn examine(
 fn preview(bucket: &str, counts: &LifecycleCounts) -> String {
     let rows = [
         row(["ACTION", "COUNT", "SIZE"]),
-        row(["Delete permanently", &number(counts.deleted), &bytes(counts.deleted_bytes)]),
+        row(["Delete", &number(counts.deleted), &bytes(counts.deleted_bytes)]),
         row(["Hide behind a delete marker", &number(counts.hidden), &bytes(counts.hidden_bytes)]),
         row(["Remove a delete marker", &number(counts.markers_removed), "-"]),
         row(["Abort an incomplete upload", &number(counts.uploads_aborted), "-"]),

@@ -42,6 +42,7 @@ pub mod tenant;
 pub mod terminate;
 pub mod trace;
 pub mod trash;
+mod undo;
 pub mod upgrade;
 pub mod usage;
 pub mod usage_history;

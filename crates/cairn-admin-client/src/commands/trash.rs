@@ -1,13 +1,15 @@
 //! `cairn admin trash`.
 
 use cairn_admin_api::{
-    Empty, Failure, FailureCode, FailureReason, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints,
+    Bucket, Empty, Failure, FailureCode, FailureReason, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints,
 };
 use clap::{Args, Subcommand};
 
+use super::bucket_access::BucketArguments;
+use super::{DEFAULT_TENANT, undo};
 use crate::arguments::{Confirmation, NOT_APPLIED};
 use crate::output::Output;
-use crate::render::{self, bytes, minute, number, row, table_of};
+use crate::render::{self, bytes, minute, number, printable, row, table_of};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin trash`.
@@ -23,11 +25,17 @@ pub enum TrashCommand {
     ///
     /// The restored bucket is private, as after `cairn admin bucket make-private`.
     Restore(RestoreArguments),
-    /// Delete a bucket in the trash for good, before it expires
+    /// Delete a bucket in the trash, or a bucket's kept versions, for good
     Purge {
         /// The bucket.
         #[command(flatten)]
         bucket: TrashedArguments,
+        /// Purge the deleted and overwritten versions that a bucket in use keeps for `bucket rewind`
+        #[arg(long)]
+        kept_versions: bool,
+        /// Only the kept versions of keys that start with this
+        #[arg(long, requires = "kept_versions", value_parser = super::lifecycle::parse_prefix)]
+        prefix: Option<String>,
         /// Whether to make the change.
         #[command(flatten)]
         confirmation: Confirmation,
@@ -125,9 +133,13 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
             let note =
                 format!("The restored bucket is private. `cairn admin bucket publish {} --all` makes it public.", bucket.name);
             output.remark(&cairn_config::command::complete_for(&bucket.tenant, &note));
-            output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
+            let next = step_after_restore(client, &bucket).await.unwrap_or_default();
+            output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)) + &next)
         }
-        TrashCommand::Purge { bucket, confirmation } if confirmation.apply => {
+        TrashCommand::Purge { bucket: TrashedArguments { name, tenant }, kept_versions: true, prefix, confirmation } => {
+            purge_kept(client, output, &BucketArguments { name, tenant }, prefix, confirmation.apply).await
+        }
+        TrashCommand::Purge { bucket, confirmation, .. } if confirmation.apply => {
             let id = bucket.id(client).await?;
             let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
             output.result(&done, || format!("Purged {id}. The deletion of its contents starts within ten minutes.\n"))
@@ -139,6 +151,59 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
             })
         }
     }
+}
+
+/// Says how to get the objects back, if the restored bucket has only kept versions.
+async fn step_after_restore(client: &Client, restored: &Bucket) -> Option<String> {
+    if restored.usage.objects > 0 {
+        return None;
+    }
+    let bucket = BucketArguments { name: restored.name.clone(), tenant: Some(restored.tenant.clone()) };
+    let kept = client.call(bucket.request(endpoints::GetUndo)).await.ok().filter(|kept| kept.kept_versions > 0)?;
+    let words = if restored.tenant == DEFAULT_TENANT { bucket.name.clone() } else { bucket.words() };
+    Some(format!(
+        "\nThe bucket is empty, but has {}. `cairn admin bucket history {words}` shows when the objects were deleted. To bring \
+         them back, run this with a time just before that:\n  cairn admin bucket rewind {words} --to TIME --apply\n",
+        undo::kept(kept.kept_versions, kept.kept_bytes)
+    ))
+}
+
+async fn purge_kept(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    prefix: Option<String>,
+    apply: bool,
+) -> ClientResult<()> {
+    let place = bucket.name.clone() + &prefix.as_ref().map_or_default(|prefix| format!(" under \"{}\"", printable(prefix)));
+    let total = undo::purge(client, output, bucket, prefix, apply).await?;
+    let kept = undo::kept(total.versions, total.bytes);
+    output.verbatim(&total, || {
+        if total.versions == 0 {
+            format!("There are no kept versions in {place}.\n")
+        } else if apply {
+            format!("Purged {kept} from {place}. The disks get the space back in the background.\n")
+        } else {
+            format!("This would permanently delete {kept} from {place}, so that no rewind can bring them back.\n{NOT_APPLIED}")
+        }
+    })
+}
+
+/// Adds the command that restores the bucket, if it was not found because it is in the trash.
+pub(super) async fn with_tip_for_bucket(client: &Client, bucket: &BucketArguments, mut failure: Failure) -> Failure {
+    let trashed = TrashedArguments { name: bucket.name.clone(), tenant: bucket.tenant.clone() };
+    if failure.code == FailureCode::NotFound
+        && let Ok(matching) = trashed.matching(client).await
+        && let Some(found) = matching.first()
+    {
+        failure.message = format!(
+            "the bucket {} of the tenant {} is in the trash. First run `cairn admin trash restore {}`.",
+            found.name,
+            found.tenant,
+            bucket.words()
+        );
+    }
+    failure
 }
 
 fn with_tip_for_objects(mut failure: Failure) -> Failure {
@@ -157,7 +222,9 @@ fn table(items: &[TrashedBucket]) -> String {
             let tenant = if item.tenant.is_empty() { "(none)".to_owned() } else { item.tenant.clone() };
             let deleted = if item.nameless { "lost its name".to_owned() } else { minute(&item.deleted) };
             let expires = if item.nameless { "never".to_owned() } else { minute(&item.expires) };
-            row([&item.name, &tenant, &number(item.objects), &bytes(item.total_bytes), &deleted, &expires, &item.id])
+            let has_only_kept = item.objects == 0 && item.kept_versions > 0;
+            let objects = if has_only_kept { format!("0 ({} kept)", number(item.kept_versions)) } else { number(item.objects) };
+            row([&item.name, &tenant, &objects, &bytes(item.total_bytes), &deleted, &expires, &item.id])
         },
     )
 }

@@ -198,6 +198,7 @@ pub fn bucket(name: &str, usage: Usage) -> Bucket {
         urls: cairn_admin_api::BucketUrls::default(),
         suggested_policy: None,
         rate: None,
+        undo_period_seconds: None,
         warnings: Vec::new(),
         versioning: Versioning::Enabled,
         created: "2026-03-01T09:08:07.006Z".to_owned(),

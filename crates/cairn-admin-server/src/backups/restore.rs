@@ -15,7 +15,7 @@ use cairn_store::directory::{default_account, find_account, find_tenant};
 use cairn_types::records::{
     AclRecord, BucketConfig, BucketConfigChange, BucketTagsRecord, CorsRecord, EncryptionRecord, LifecycleRecord, LoggingRecord,
     MetadataQuotaRecord, NotificationRecord, OfBucket, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, RateLimitRecord,
-    Registered, ReplicationRecord, WebsiteRecord,
+    Registered, ReplicationRecord, UndoRecord, WebsiteRecord,
 };
 use cairn_types::{BucketName, TenantId};
 use parking_lot::Mutex;
@@ -278,6 +278,7 @@ async fn create(
         copied::<OwnershipRecord>,
         copied::<RateLimitRecord>,
         copied::<MetadataQuotaRecord>,
+        copied::<UndoRecord>,
     ];
     let config = kinds.into_iter().filter_map(|copied| copied(config).transpose()).collect::<Result<_, _>>()?;
     let request = CreateBucket {

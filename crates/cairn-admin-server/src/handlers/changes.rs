@@ -8,7 +8,7 @@ use cairn_admin_api::{
 };
 use cairn_catalog::SetAsideChange;
 use cairn_remote::{QueueStatus, Resolution, Selection};
-use cairn_store::api::{Author, Bucket, StoreError};
+use cairn_store::api::{Author, Bucket, StoreError, Versioning};
 use cairn_store::directory::{TenantNames, find_tenant, selected_tenant};
 use cairn_types::WallTime;
 use cairn_types::records::{Purpose, QueueRecord};
@@ -206,16 +206,23 @@ async fn resolve(
 }
 
 async fn rewind(author: &Author, services: &Services, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
-    let RewindBucket { to, prefix, apply, after, restart } = request;
+    let RewindBucket { to, prefix, key, apply, after, restart } = request;
+    if let Some(key) = &key {
+        object_key(key)?;
+        if !prefix.is_empty() {
+            return Err(ApiError::invalid("a rewind takes a key or a prefix, but not both"));
+        }
+    }
     let now = wall_time();
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
     let to = to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?;
     let to = WallTime(to.as_millis() as u64);
     let store = services.stores.get(bucket.id.database())?;
+    let scope = cairn_store::RewindScope { to, prefix: key.as_deref().unwrap_or(&prefix), is_one_key: key.is_some() };
     let step = if apply {
-        store.rewind(author, bucket, cairn_store::RewindScope { to, prefix: &prefix }, restart, after, now).await
+        store.rewind(author, bucket, scope, restart, after, now).await
     } else {
-        store.preview_rewind(bucket, cairn_store::RewindScope { to, prefix: &prefix }, restart, after, now).await
+        store.preview_rewind(bucket, scope, restart, after, now).await
     };
     let step = step.map_err(|error| match error {
         StoreError::PreconditionFailed => ApiError::new(FailureCode::InUse, "another rewind of this bucket is running"),
@@ -223,9 +230,12 @@ async fn rewind(author: &Author, services: &Services, bucket: &Bucket, request: 
             FailureCode::InUse,
             "the quota of the bucket or its tenant is exceeded; delete versions, or have it raised",
         ),
-        StoreError::BucketState(why) if to.0 < bucket.created_ms && !bucket.is_imported() => {
-            ApiError::invalid(format!("{why}. The bucket was created at {}", iso8601(bucket.created_ms)))
-        }
+        StoreError::BucketState(why) if to.0 < bucket.created_ms && !bucket.is_imported() => ApiError::invalid(format!(
+            "{why}. The bucket was created at {}. Choose a time just before the first unwanted change, which \
+                 `cairn admin bucket history {}` shows. An earlier bucket of this name may be in `cairn admin trash list`.",
+            iso8601(bucket.created_ms),
+            bucket.name
+        )),
         other => other.into(),
     })?;
     Ok(Rewind {
@@ -240,5 +250,6 @@ async fn rewind(author: &Author, services: &Services, bucket: &Bucket, request: 
         uncertain: step.uncertain,
         may_be_incomplete: step.may_be_incomplete,
         complete_since: step.complete_since.map(iso8601),
+        unversioned: bucket.versioning != Versioning::Enabled,
     })
 }

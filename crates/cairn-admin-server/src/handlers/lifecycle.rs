@@ -27,7 +27,7 @@ use crate::views::iso8601;
 use crate::{Services, outage};
 
 /// How long one request scans before it responds.
-const SCAN_TIME: Duration = Duration::from_secs(2);
+pub(super) const SCAN_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes

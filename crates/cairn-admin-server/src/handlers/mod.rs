@@ -44,6 +44,7 @@ pub mod roles;
 pub mod storage_classes;
 mod trace;
 pub mod trash;
+mod undo;
 pub mod upgrade;
 pub mod usage;
 pub mod vault;
@@ -91,6 +92,7 @@ pub fn routes() -> Routes {
         roles::routes,
         storage_classes::routes,
         trash::routes,
+        undo::routes,
         upgrade::routes,
         usage::routes,
         warnings::routes,

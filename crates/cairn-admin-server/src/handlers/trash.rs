@@ -51,14 +51,8 @@ async fn list(services: &Services, filter: TenantFilter, caller: &Caller) -> Api
     Ok(List::new(items, next).without(unavailable).without(services.stores.unavailable()))
 }
 
-async fn put(
-    author: &Author,
-    services: &Services,
-    name: &str,
-    removal: &BucketRemoval,
-    caller: &Caller,
-) -> ApiResult<TrashedBucket> {
-    let by = if caller.is_confined() {
+pub(super) fn deleted_by(removal: &BucketRemoval, caller: &Caller) -> DeletedBy {
+    if caller.is_confined() {
         DeletedBy::Tenant
     } else if removal.created.is_some() && !caller.is_in_console() {
         // The Kubernetes operator and `cairn admin` both act as a store administrator, but only the operator sends the bucket's
@@ -66,9 +60,18 @@ async fn put(
         DeletedBy::Operator
     } else {
         DeletedBy::StoreAdministrator
-    };
+    }
+}
+
+async fn put(
+    author: &Author,
+    services: &Services,
+    name: &str,
+    removal: &BucketRemoval,
+    caller: &Caller,
+) -> ApiResult<TrashedBucket> {
     let bucket = find_for_removal(services, name, removal).await?;
-    match services.directory.trash_bucket(author, &bucket, by).await {
+    match services.directory.trash_bucket(author, &bucket, deleted_by(removal, caller)).await {
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }
@@ -115,6 +118,7 @@ fn view(names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket
         tenant_can_restore_until: if terms.is_withheld { None } else { Some(iso8601(since.wall.after(tenants_period).0)) },
         objects: usage.objects,
         total_bytes: usage.total_bytes(),
+        kept_versions: usage.kept.versions,
     }
 }
 

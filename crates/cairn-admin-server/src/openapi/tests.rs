@@ -125,6 +125,8 @@ fn only_requests_reject_unknown_fields() {
             "NarrowKey",
             "ExpireKey",
             "ExpireNow",
+            "PurgeKeptVersions",
+            "UndoPeriod",
             "RotateKey",
             "DefaultRetention",
             "ObjectLock",

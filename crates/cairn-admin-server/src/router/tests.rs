@@ -52,6 +52,7 @@ fn locks_are_taken_in_one_order_and_scans_leave_the_directory_unlocked() {
         endpoints::DrainServer::OPERATION,
         endpoints::RewindBucket::OPERATION,
         endpoints::ExpireNow::OPERATION,
+        endpoints::PurgeKeptVersions::OPERATION,
         endpoints::RotateMasterKey::OPERATION,
     ] {
         assert!(!scan.locks.contains(&cairn_admin_api::Lock::Directory), "{}", scan.name);

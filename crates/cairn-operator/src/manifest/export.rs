@@ -250,6 +250,9 @@ impl Exporter<'_> {
         if bucket.rate.is_some() {
             omitted.push("rate limits".to_owned());
         }
+        if let Some(seconds) = bucket.undo_period_seconds {
+            omitted.push(format!("the undo period of {seconds} s"));
+        }
         if bucket.owner != DEFAULT_ACCOUNT {
             omitted.push("the owning account".to_owned());
         }

@@ -154,6 +154,8 @@ fn required_and_nested_options_come_from_variables_too() {
 fn errors_name_the_flag_variable_or_key_that_was_set() {
     assert_error(serve("", &[("CAIRN_MAX_REQUESTS", "0")], ""), &["'0' for CAIRN_MAX_REQUESTS", "from 1 to 1000000"]);
     assert_error(serve("", &[("CAIRN_TRASH_RETENTION", "9999d")], ""), &["'9999d' for CAIRN_TRASH_RETENTION", "to 3650d"]);
+    assert_error(serve("--undo-period 366d", &[], ""), &["'366d' for '--undo-period", "to 365d, or none"]);
+    assert_error(serve("", &[("CAIRN_UNDO_PERIOD", "1m")], ""), &["minutes or months"]);
     assert_error(serve("--trash-retention soon", &[], ""), &["'soon' for '--trash-retention"]);
     assert_error(command("crd", &[("CAIRN_API_GROUP", "!")], ""), &["CAIRN_API_GROUP"]);
     let file = "[admin_api]\nlisten = \"127.0.0.1:0\"\ntoken_file = \"t\"\n[s3]\ntls_key = \"k\"\n";

@@ -217,7 +217,7 @@ fn other_words_lead_to_the_right_command() {
         ("cairn admin --data d anonymous set none a", "bucket make-private"),
         ("cairn admin bucket set-quotas a --max-size 1G", "cairn admin bucket set photos"),
         ("cairn admin bucket allow --read a", "cairn admin key create"),
-        ("cairn admin undelete photos/cat.jpg", "bucket rewind BUCKET --prefix KEY"),
+        ("cairn admin undelete photos/cat.jpg", "bucket rewind BUCKET --key KEY"),
         ("cairn undelete photos", "trash restore"),
         ("cairn admin event add photos", "--notify events"),
         ("cairn admin bucket create a --if-not-exists", "--ignore-existing"),

@@ -41,6 +41,35 @@ async fn printed_commands_act_on_the_same_store_and_tenant() {
     assert_eq!(service.json("bucket show logs --tenant acme")["usage"]["deleteMarkers"], 1);
 }
 
+#[tokio::test]
+async fn the_advice_leads_from_a_deleted_bucket_to_its_objects_and_to_their_erasure() {
+    let service = Service::start();
+    service.text("bucket create logs --undo-period 3d");
+    assert_contains(&service.text("export logs"), &["Not exported: the undo period"]);
+    for key in ["a", "a.bak"] {
+        succeed(&service.root, S3Request::new("PUT", path("logs", key)).body("old")).await;
+    }
+    service.assert_fails("bucket rewind logs --to 1h", 1, &["was created at", "bucket history logs"]);
+    // A preview reports the gateway's time.
+    let to = service.json("bucket rewind logs --to 0")["to"].as_str().unwrap().to_owned();
+    for target in ["/logs/a", "/logs/a.bak", "/logs"] {
+        succeed(&service.root, S3Request::new("DELETE", target)).await;
+    }
+    assert_contains(&service.text("trash list"), &["0 (2 kept)"]);
+    let rewind = format!("bucket rewind logs --to {to} --key a");
+    let restored = paste(suggested(&service.run(&rewind).error, "cairn admin trash restore"));
+    assert_contains(&restored, &["2 kept versions", "bucket rewind logs --to TIME"]);
+    let preview = service.text(&rewind);
+    assert_contains(&preview, &["Undo period: 3d", "complete back to"]);
+    paste(preview.split_once("run: ").unwrap().1);
+    assert_eq!(service.json("bucket show logs")["usage"]["objects"], 1);
+
+    assert_eq!(service.json("trash purge logs --kept-versions")["versions"], 2);
+    assert_eq!(service.json("trash purge logs --kept-versions --prefix a. --apply")["versions"], 1);
+    assert_eq!(service.json("lifecycle set logs --expire-noncurrent now --apply")["kept"]["versions"], 1);
+    assert_eq!(service.json("bucket show logs")["settings"]["undo"]["keptVersions"], 0);
+}
+
 #[test]
 fn rules_without_effect_are_named_wherever_they_appear() {
     let service = Service::start();

@@ -145,6 +145,16 @@ async fn a_bucket_policy_follows_the_rules_of_s3() {
     let read = succeed(&service.root, S3Request::new("GET", "/files").query("policy", "")).await;
     assert_eq!(serde_json::from_str::<Value>(&read.text()).unwrap(), public_policy("files"));
 
+    // M6: kept versions are not free storage, and do not let a tenant undo a store administrator's deletion.
+    assert_contains(&as_tenant("bucket set files --undo-period 2d").error, &["only a store administrator"]);
+    assert_eq!(as_tenant("bucket set files --undo-period 12h").code, 0);
+    service.text("bucket create emptied");
+    for method in ["PUT", "DELETE"] {
+        succeed(&service.root, S3Request::new(method, path("emptied", "a"))).await;
+    }
+    service.text("bucket delete emptied");
+    assert_contains(&as_tenant("trash restore emptied").error, &["a store administrator has deleted this bucket"]);
+
     // A read-only tenant can only take access away (M4).
     service.text("tenant suspend default --read-only");
     let outcome = as_tenant(&format!("bucket set files --policy {deny}"));
@@ -153,6 +163,9 @@ async fn a_bucket_policy_follows_the_rules_of_s3() {
     let rules = save(&service, "cors.json", &documents()["cors"]);
     for change in [format!("--policy {public}"), "--policy none".to_owned(), format!("--cors {rules}")] {
         assert_contains(&as_tenant(&format!("bucket set files {change}")).error, &["read-only"]);
+    }
+    for line in ["bucket set files --undo-period none", "trash purge files --kept-versions --apply"] {
+        assert_contains(&as_tenant(line).error, &["read-only"]);
     }
     let is_recorded = async || service.text("bucket history files --settings").contains("policy");
     WAIT.until("the history has the change", is_recorded).await;

@@ -1,12 +1,21 @@
 //! `cairn admin lifecycle set` with the value `now`, which deletes once and stores no rule.
 
-use cairn_admin_api::{ExpireNow, LifecycleCounts, LifecyclePreview, endpoints};
+use cairn_admin_api::{ExpireNow, LifecycleCounts, LifecyclePreview, PurgedVersions, endpoints};
+use serde::Serialize;
 
 use crate::arguments::NOT_APPLIED;
 use crate::commands::bucket_access::BucketArguments;
+use crate::commands::undo;
 use crate::output::Output;
 use crate::render::{bytes, number, printable, row, table};
 use crate::{Client, ClientResult};
+
+#[derive(Serialize)]
+struct Report {
+    #[serde(flatten)]
+    total: LifecyclePreview,
+    kept: PurgedVersions,
+}
 
 pub(super) async fn run(client: &Client, output: Output, bucket: &BucketArguments, mut request: ExpireNow) -> ClientResult<()> {
     let mut total = LifecyclePreview::default();
@@ -16,17 +25,27 @@ pub(super) async fn run(client: &Client, output: Output, bucket: &BucketArgument
         total.warnings = part.warnings;
         request.after = part.next;
         if request.after.is_none() {
-            return output.verbatim(&total, || super::warned(&total.warnings) + &report(&bucket.name, &request, &total.counts));
+            break;
         }
         output.remark(&format!("Examined {} so far.", number(total.counts.examined)));
     }
+    // The pass keeps the versions that it deletes (V1), so the purge follows it.
+    let kept = if request.noncurrent_versions {
+        undo::purge(client, output, bucket, request.prefix.clone(), request.apply).await?
+    } else {
+        PurgedVersions::default()
+    };
+    let text = super::warned(&total.warnings) + &report(&bucket.name, &request, &total.counts, &kept);
+    output.verbatim(&Report { total, kept }, || text)
 }
 
-fn report(bucket: &str, request: &ExpireNow, counts: &LifecycleCounts) -> String {
+fn report(bucket: &str, request: &ExpireNow, counts: &LifecycleCounts, purged: &PurgedVersions) -> String {
     let mut rows = vec![row(["WHAT", "COUNT", "SIZE"])];
     if request.noncurrent_versions {
         rows.push(row(["Noncurrent versions", &number(counts.deleted), &bytes(counts.deleted_bytes)]));
         rows.push(row(["Delete markers", &number(counts.markers_removed), "-"]));
+        let what = if request.apply { "Kept versions, including these" } else { "Versions kept for a rewind" };
+        rows.push(row([what, &number(purged.versions), &bytes(purged.bytes)]));
     }
     if request.uploads {
         rows.push(row(["Incomplete uploads, also running ones", &number(counts.uploads_aborted), "-"]));
@@ -38,7 +57,7 @@ fn report(bucket: &str, request: &ExpireNow, counts: &LifecycleCounts) -> String
         (counts.skipped, "Kept because their replication is unfinished, or their keys have just changed"),
     ];
     let kept = kept.into_iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{why}: {}.\n", number(count)));
-    let end = if counts.deleted + counts.markers_removed + counts.uploads_aborted == 0 {
+    let end = if counts.deleted + counts.markers_removed + counts.uploads_aborted + purged.versions == 0 {
         "There is nothing to delete.\n"
     } else if request.apply {
         "The disks get the space back in the background.\n"
