@@ -239,6 +239,11 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "A bucket's lifecycle rules have not been fully applied for a day."}
+      - alert: CairnUndoShortened
+        expr: max by (namespace, job) (cairn_undo_shortened_buckets{job="cairn"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "A bucket cannot be rewound for its whole undo period."}
       - alert: CairnScrubTooSlow
         expr: max by (namespace, job) (cairn_scrub_estimated_period_seconds{job="cairn"} > cairn_scrub_period_seconds{job="cairn"})
         for: 1h

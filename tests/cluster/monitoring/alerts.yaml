@@ -119,6 +119,8 @@ tests:
         values: 0+0x240
       - series: 'cairn_drain_moved_bytes_total{job="cairn"}'
         values: 0+1000x99 99000+0x140
+      - series: 'cairn_undo_shortened_buckets{job="cairn"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_lifecycle_lag_seconds{job="cairn"}'
         values: 600+0x119 90000+0x120
       - series: 'cairn_metering_unsaved_seconds{job="cairn"}'
@@ -233,6 +235,7 @@ tests:
           - {labels: '{alertname="CairnCatalogWalFilling"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
+          - {labels: '{alertname="CairnUndoShortened"}', value: 1}
           - {labels: '{alertname="CairnScrubTooSlow"}', value: 1}
           - {labels: '{alertname="CairnDrainStuck"}', value: 1}
           - {labels: '{alertname="CairnShardsShareDisks"}', value: 1}

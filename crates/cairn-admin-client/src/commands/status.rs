@@ -86,7 +86,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     };
     let both = async { tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks)) };
     let (status, checks) = Progress::during(output, "Checking the store, and sampling its traffic.", Box::pin(both)).await?;
-    let (weak_points, usage, traffic, upgrade, of_services, warnings, backup) = checks;
+    let (weak_points, usage, traffic, upgrade, (of_services, undo), warnings, backup) = checks;
     let reasons = status.weak_points(weak_points.as_ref().ok().map(|found| found.reasons.clone()));
     let has_weak_points = reasons.as_ref().map(|reasons| !reasons.is_empty());
     let placement = weak_points.as_ref().ok().and_then(|found| found.placement.clone());
@@ -99,7 +99,9 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let backup_warning = |latest: &Option<Backup>| super::backup::warning(latest.as_ref()?);
     attention.extend(attention::of("the backup", backup.as_ref().map_err(Clone::clone), backup_warning));
     let is_backing_up = matches!(&backup, Ok(Some(latest)) if latest.state == BackupState::Running);
-    if is_backing_up && status.zones.iter().any(|zone| zone.is_full) {
+    let is_full = status.zones.iter().any(|zone| zone.is_full);
+    attention.extend(undo.iter().flat_map(|job| attention::of_undo(&job.counts, job.state, is_full)));
+    if is_backing_up && is_full {
         attention.push("The space of deleted objects waits for the running backup; `cairn backup stop` frees it.".to_owned());
     }
     let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
@@ -373,6 +375,18 @@ mod tests {
         (store.promotion_gates[0].blocked, store.promotion_gates[0].waits_for) = (Some("why".to_owned()), vec!["a".to_owned()]);
         let findings = attention::of_zones(&store);
         assert!(findings[0].contains("waits for a.") && findings[0].contains("catalog promote --database 0`"), "{findings:?}");
+    }
+
+    #[test]
+    fn kept_versions_need_attention_only_if_they_give_way() {
+        use cairn_admin_api::JobState::{Idle, Paused};
+        let counts = |shortened| {
+            std::collections::BTreeMap::from([("kept_bytes".to_owned(), 5), ("buckets_shortened".to_owned(), shortened)])
+        };
+        assert!(attention::of_undo(&counts(0), Idle, false).is_empty());
+        assert!(attention::of_undo(&counts(2), Idle, false)[0].contains("shortened in 2 buckets"));
+        assert!(attention::of_undo(&counts(0), Idle, true)[0].contains("are giving way"));
+        assert!(attention::of_undo(&counts(0), Paused, true)[0].contains("job resume undo"));
     }
 
     #[test]

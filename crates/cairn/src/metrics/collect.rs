@@ -17,6 +17,7 @@ use cairn_s3::observe::BucketCounts;
 use cairn_store::StoreStatus;
 use cairn_store::jobs::{Counter, Counts, JobState, JobStatus, collector, compact, deletion, lifecycle, scrub};
 use cairn_store::storage_classes::ClassUsage;
+use cairn_store::undo::counters as undo;
 use cairn_types::records::StorageClass;
 use cairn_types::records::UsageRecord;
 use cairn_types::{BucketName, TenantId, ZoneIndex};
@@ -650,6 +651,10 @@ fn jobs(text: &mut Exposition, services: &Services) {
         .sample(&["skipped"], counts[lifecycle::SKIPPED]);
     text.single(&LIFECYCLE_BYTES, counts[lifecycle::DELETED_BYTES]);
     text.single(&LIFECYCLE_FAILURES, counts[lifecycle::FAILURES]);
+    text.single(&KEPT_VERSIONS, counts[undo::VERSIONS]);
+    text.single(&KEPT_BYTES, counts[undo::BYTES]);
+    text.family(&KEPT_RELEASED).sample(&["expired"], counts[undo::EXPIRED]).sample(&["gave_way"], counts[undo::GIVEN_WAY]);
+    text.single(&UNDO_SHORTENED, counts[undo::SHORTENED]);
     text.single(&DRAIN_BYTES, counts[cairn_store::jobs::quarantine::BYTES_DRAINED]);
     text.single(&CONVERSION_BYTES, counts[cairn_store::jobs::conversion::BYTES_CONVERTED]);
     text.single(&CONVERSION_FAILURES, counts[cairn_store::jobs::conversion::CONVERSIONS_FAILED]);

@@ -291,9 +291,15 @@ families! {
     LIFECYCLE_ACTIONS = "cairn_lifecycle_actions_total" Counter ["result"]
         "Due lifecycle actions: deleted, hidden, marker_removed, upload_aborted, transitioned, locked or skipped.";
     LIFECYCLE_BYTES = "cairn_lifecycle_deleted_bytes_total" Counter []
-        "Size of the versions that lifecycle rules deleted permanently.";
+        "Size of the versions that lifecycle rules deleted.";
     LIFECYCLE_FAILURES = "cairn_lifecycle_failures_total" Counter []
         "Lifecycle scans and commits that failed. They are retried.";
+    KEPT_VERSIONS = "cairn_kept_versions" Gauge [] "Removed versions and delete markers that a rewind can restore.";
+    KEPT_BYTES = "cairn_kept_bytes" Gauge [] "Size of the kept versions, with their rows in the catalog.";
+    KEPT_RELEASED = "cairn_kept_versions_released_total" Counter ["cause"]
+        "Kept versions that were released: expired, or gave_way to writes.";
+    UNDO_SHORTENED = "cairn_undo_shortened_buckets" Gauge []
+        "Buckets whose kept versions gave way within their undo period.";
     DRAIN_BYTES = "cairn_drain_moved_bytes_total" Counter [] "Stored bytes moved off volume servers that are being drained.";
     SCRUB_BYTES = "cairn_scrub_read_bytes_total" Counter [] "Stored bytes read by the scrub.";
     SCRUB_PERIOD = "cairn_scrub_period_seconds" Gauge [] "The time in which the scrub should read every chunk once.";

@@ -9,7 +9,7 @@ use cairn_admin_api::{
 
 use super::{in_time, percent_full};
 use crate::commands::{DEFAULT_TENANT, catalog, job};
-use crate::render::{catalog_time_notice, count, next};
+use crate::render::{bytes, catalog_time_notice, count, next};
 use crate::{Client, ClientResult};
 
 const UNREACHABLE_NAMES_MAX: usize = 10;
@@ -101,7 +101,8 @@ pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
     ))
 }
 
-pub async fn of_services(client: &Client) -> Vec<String> {
+/// Returns the findings, and the job `undo` for [`of_undo`].
+pub async fn of_services(client: &Client) -> (Vec<String>, Option<Job>) {
     let (catalog, keys, jobs, queues, imports, root_keys) = tokio::join!(
         in_time(client.call(endpoints::GetCatalog())),
         in_time(client.call(endpoints::GetEncryption())),
@@ -111,7 +112,8 @@ pub async fn of_services(client: &Client) -> Vec<String> {
         in_time(client.call(endpoints::GetRootKeys())),
     );
     let root_keys = root_keys.map(|keys| crate::root_key_warnings(&keys));
-    [
+    let undo = jobs.iter().flatten().find(|job| job.name == "undo").cloned();
+    let findings = [
         of("the catalog", catalog, |first| of_catalog(&first)),
         of("the master key", keys, |status| of_master_keys(&status)),
         of("the root keys", root_keys, std::convert::identity),
@@ -126,7 +128,28 @@ pub async fn of_services(client: &Client) -> Vec<String> {
             blocked.into_iter().chain(of_unavailable_databases("the imports", &all))
         }),
     ]
-    .concat()
+    .concat();
+    (findings, undo)
+}
+
+/// Reports shortened undo periods, and what becomes of the kept versions in a full store. The arguments describe the job `undo`.
+pub fn of_undo(counts: &BTreeMap<String, u64>, state: JobState, is_full: bool) -> Vec<String> {
+    let positive = |name: &str| counts.get(name).copied().filter(|value| *value > 0);
+    let shortened = positive("buckets_shortened").map(|buckets| {
+        format!(
+            "Undo is shortened in {}, because kept versions gave way to writes; see `cairn admin bucket show BUCKET`.",
+            count(buckets, "bucket", "buckets")
+        )
+    });
+    let in_full_store = positive("kept_bytes").filter(|_| is_full).map(|size| {
+        let step = if state == JobState::Paused {
+            "They cannot give way until you run `cairn admin job resume undo`"
+        } else {
+            "They are giving way to writes, down to a small share that `cairn admin trash purge BUCKET --kept-versions` frees"
+        };
+        format!("Kept versions take {}. {step}.", bytes(size))
+    });
+    shortened.into_iter().chain(in_full_store).collect()
 }
 
 fn of_unavailable_databases<T>(subject: &str, list: &List<T>) -> Option<String> {
