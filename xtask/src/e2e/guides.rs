@@ -47,6 +47,7 @@ const GUIDES: &[Guide] = &[
     Guide { page: "how-to/vault.md", fixture: Some("vault.sh"), ..PLAIN },
     Guide { page: "how-to/public-assets.md", ..PLAIN },
     Guide { page: "data-protection.md", ..PLAIN },
+    Guide { page: "how-to/rewind.md", ..PLAIN },
     Guide { page: "tools/opentofu.md", ..PLAIN },
     Guide { page: "how-to/billing.md", ..PLAIN },
     Guide { page: "how-to/audit-trail.md", ..PLAIN },
