@@ -21,6 +21,7 @@ mod second_faults;
 mod settings;
 mod slow_disks;
 mod termination;
+mod undo;
 mod upgrade;
 mod verification;
 mod workload;
