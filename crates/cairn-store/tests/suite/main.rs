@@ -19,3 +19,4 @@ mod settings;
 mod sharding;
 mod tenants;
 mod trash;
+mod undo;
