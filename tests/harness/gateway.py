@@ -53,6 +53,7 @@ class Gateway:
             "CAIRN_LISTEN": f"127.0.0.1:{self.port}",
             "CAIRN_CONSOLE_LISTEN": "off",
             "CAIRN_GARBAGE_GRACE_PERIOD": "10s",
+            "CAIRN_UNDO_PERIOD": machine.environment.get("CAIRN_UNDO_PERIOD", machine.undo_period),
             "CAIRN_ROOT_ACCESS_KEY_ID": key[0],
             "CAIRN_ROOT_SECRET_ACCESS_KEY": key[1],
         }

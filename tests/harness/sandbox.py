@@ -30,6 +30,9 @@ def stop(process: subprocess.Popen[bytes], how: signal.Signals = signal.SIGINT) 
 class Sandbox:
     """The owner of shared servers. It closes when the process exits, unless `close` is called earlier."""
 
+    # The undo period of its gateways, unless `environment` has one. None leaves it to Cairn, as releases up to 0.7.0 need.
+    undo_period: str | None = "none"
+
     def __init__(self, label: str, directory: Path | None = None) -> None:
         self.cleanups = ExitStack()
         atexit.register(self.close)

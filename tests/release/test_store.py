@@ -106,7 +106,8 @@ class ReleasedStore(StoreTest):
 
     def test_trashed_bucket_can_be_restored(self) -> None:
         self.assert_refused("NoSuchBucket", read, "trashed", "inline")
-        (trashed,) = admin("GET", "/v1/trash?tenant=default")["items"]
+        # From format 6 on, the bucket `metered` is there too, for its kept version (V1).
+        (trashed,) = (item for item in admin("GET", "/v1/trash?tenant=default")["items"] if item["name"] != "metered")
         admin("POST", f"/v1/trash/{trashed['id']}/restore", {})
         for key, length in contents.TRASHED_OBJECTS.items():
             self.assertTrue(body(key, length) == read("trashed", key, "trashed"))

@@ -92,6 +92,8 @@ def median(costs: list[Cost]) -> Cost:
 
 
 class Benchmark(Machine):
+    undo_period = None
+
     def compare(self, standbys: int) -> None:
         binaries = {"released": Path(os.environ["CAIRN_TEST_RELEASED_BINARY"]), "current": BINARY}
         subjects = {name: Subject(self, name, binary, standbys) for name, binary in binaries.items()}

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from gateway.changes.receivers import Changing, contents, versioned
-from harness import LONG
+from harness import LONG, eventually
 
 
 def now() -> str:
@@ -100,11 +100,12 @@ class Rewind(Changing):
         self.s3.delete_object(Bucket="plain", Key="deleted")
         self.s3.put_bucket_versioning(Bucket="plain", VersioningConfiguration={"Status": "Enabled"})
         version, whole = self.put("key", bucket="plain"), now()
-        self.assertEqual((is_doubtful(unversioned), is_doubtful(whole)), (True, False))
+        # Without an undo period, the job `undo` records the gap when it releases the version (V2).
+        eventually("the deletion is a gap", lambda: is_doubtful(unversioned), 30)
+        self.assertFalse(is_doubtful(whole))
         self.s3.delete_object(Bucket="plain", Key="key", VersionId=version)
-        # The deletion is recorded with the end of its second.
-        time.sleep(1)
-        self.assertEqual((is_doubtful(whole), is_doubtful(now())), (True, False))
+        eventually("the deletion by ID is a gap", lambda: is_doubtful(whole), 30)
+        self.assertFalse(is_doubtful(now()))
 
     def test_expired_versions_are_reported(self) -> None:
         self.environment["CAIRN_LIFECYCLE_DAY"] = "1s"
@@ -116,7 +117,7 @@ class Rewind(Changing):
         self.assertNotIn("incomplete", self.admin(f"bucket rewind data --to {to}"))
         rule = {"Status": "Enabled", "Filter": {"Prefix": ""}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
         self.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
-        time.sleep(1)
+        eventually("the version is released", lambda: self.gateway.admin(f"bucket rewind data --to {to}")["mayBeIncomplete"])
         preview = self.admin(f"bucket rewind data --to {to}")
         self.assertIn("may be incomplete", preview)
         self.assertIn("For 1 key,", preview)

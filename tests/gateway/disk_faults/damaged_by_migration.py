@@ -27,6 +27,8 @@ def write_rehearsed_objects(store: Store) -> None:
 
 
 class Freeze(Faults):
+    undo_period = None
+
     def copy_to_target(self, store: Store) -> None:
         store.wait()
         store.admin(f"migrate start --to {self.directory}/target.toml")

@@ -21,6 +21,8 @@ def thaw(store: Store, name: str) -> Store:
 
 
 class Freeze(Faults):
+    undo_period = None
+
     def fill(self, name: str) -> Store:
         store = Store(self).start(grace="10s")
         for key, size in SIZES[name].items():

@@ -39,6 +39,9 @@ def deleted_early(gateway: Gateway) -> int:
 
 
 class FullStore(Faults):
+    # What is deleted is first kept, and has to give way (V3).
+    undo_period = None
+
     def test_embedded(self) -> None:
         store = Store(self, mebibytes=480).start()
         s3 = store.s3

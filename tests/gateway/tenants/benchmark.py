@@ -243,7 +243,7 @@ class Benchmark(Provider):
 
     def test_cpu_time_of_a_get(self) -> None:
         """Both binaries must have the same build profile."""
-        subjects = []
+        subjects, self.undo_period = [], None
         for name, binary in {"other": os.environ["CAIRN_TEST_RELEASED_BINARY"], "current": "cairn"}.items():
             self.gateway = self.opened(GatewayOfBinary(self, name, binary))
             self.url = self.gateway.endpoint

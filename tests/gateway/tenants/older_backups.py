@@ -16,6 +16,8 @@ TYPED_BY_TENANT = "Kubernetes shop/photos (1234), user intruder"
 
 
 class Freeze(GatewayTest):
+    undo_period = None
+
     def freeze(self, name: str) -> None:
         archive = FIXTURES / f"backups/{name}.tar.xz"
         assert not archive.exists(), "a released fixture must not change"

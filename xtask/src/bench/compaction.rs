@@ -1,9 +1,10 @@
 //! `cargo xtask bench --compaction`: compares PUT and GET with and without running compaction.
 //!
 //! Small chunks cause the need for compaction, because deleting a chunk frees all but one block of it. The benchmark therefore
-//! writes objects of 20 KiB and deletes three in four. The garbage grace period is shortened to seconds, and all other settings
-//! are the defaults. The baseline rounds run both before the deletion and after compaction has finished, which cancels drift in
-//! the disk's speed. The benchmark fails if no chunk moves during a compaction round, or if any moves during a baseline round.
+//! writes objects of 20 KiB and deletes three in four. There is no undo period, the garbage grace period is shortened to seconds,
+//! and all other settings are the defaults. The baseline rounds run both before the deletion and after compaction has finished,
+//! which cancels drift in the disk's speed. The benchmark fails if no chunk moves during a compaction round, or if any moves
+//! during a baseline round.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -82,7 +83,7 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     let metrics_port = ports::port();
     let grace = format!("{GRACE_SECONDS}s");
     let metrics = format!("127.0.0.1:{metrics_port}");
-    let options = ["--garbage-grace-period", &grace, "--metrics-listen", &metrics];
+    let options = ["--garbage-grace-period", &grace, "--undo-period", "none", "--metrics-listen", &metrics];
     let service = Service::start_on(&mut context, Peer::Cairn, &directory, &options)?;
     let connections = arguments.connections.first().context("--connections is empty")?.to_string();
     let mut bench = Bench { context: &mut context, arguments, service, metrics_port, connections, round: 0 };

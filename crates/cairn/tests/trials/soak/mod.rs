@@ -245,7 +245,16 @@ async fn run(trial: &str, plan: &Plan) -> Vec<Sample> {
     let home = TestDirectory::new(trial);
     let grace = format!("{}s", plan.grace_s);
     // A small cache fills within minutes, so that any further growth shows.
-    let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-period", &grace, "--catalog-cache-size", "32MiB"];
+    let options = [
+        "--metrics-listen",
+        "127.0.0.1:0",
+        "--garbage-grace-period",
+        &grace,
+        "--undo-period",
+        &grace,
+        "--catalog-cache-size",
+        "32MiB",
+    ];
     let service = Service::start_with(&home, &options).await;
     create_buckets(&service.root).await;
 
