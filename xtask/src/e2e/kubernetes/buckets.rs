@@ -49,6 +49,13 @@ fn only_a_name(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     ensure!(listed.lines().count() == 1 && listed.trim_end().ends_with(" my-data"), "{listed}");
     std::fs::write(suite.scratch.join("note"), BODY)?;
     suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
+    // V1: a rewind undoes the deletion of everything.
+    let before = fixture.shell(suite, "date -u +%Y-%m-%dT%H:%M:%S.%3NZ")?;
+    suite.output(&mut fixture.aws(suite, &key, "s3 rm --recursive s3://my-data"))?;
+    ensure!(key.list(suite, "my-data")?.is_empty(), "the object was not deleted");
+    let rewind = format!("cairn admin --data data bucket rewind my-data --tenant default.test --to {} --apply", before.trim());
+    fixture.shell(suite, &rewind)?;
+    key.reads(suite, "my-data/note")?;
     key.put(suite, "other/note")?.refused("AccessDenied")?;
     let found = key.list(suite, "my-data")?;
     ensure!(found == ["note"], "the probe left an object: {found:?}");

@@ -7,14 +7,15 @@ use crate::e2e::own_servers::{
     all, extended, run, run_beside, run_sharded, run_with_history, run_with_load, run_with_mounts, unmarked,
 };
 use crate::provision::{
-    BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
-    Tool, VAULT,
+    AWS_CLI_1, BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC,
+    SEAWEEDFS, Tool, VAULT,
 };
 use crate::provision::{HAPROXY, PATRONI, S3_LOG_PARSE, SIDECAR_BARMAN, STRACE};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 const WITH_MINIO: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
+const WITH_MINIO_AND_AWS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &AWS_CLI_1];
 const WITH_PATRONI: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &ETCD, &PATRONI];
 const WITH_NGINX: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &NGINX];
 
@@ -167,7 +168,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "changes",
         what: "a lost store is recovered from a verified replica or a remote backup, and a rewind undoes damage",
-        needs: WITH_MINIO,
+        needs: WITH_MINIO_AND_AWS,
         seconds: 103,
         cpu_seconds: 86,
         minutes_max: 20,
@@ -354,6 +355,20 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "overwrite-loop",
+        what: "on small disks, kept versions fail no write of a loop of overwrites, which cannot push out its first victims",
+        tier: Tier::Extended,
+        paths: &["tests/gateway/disk_faults/overwrite_loop.py", "crates/cairn-store/src/undo"],
+        needs: CLUSTER,
+        // It compares the failures of two stores that run side by side.
+        load: Load::Exclusive,
+        seconds: 600,
+        cpu_seconds: 600,
+        minutes_max: 40,
+        run: |context| run_with_mounts(context, all(&["gateway/disk_faults/overwrite_loop.py"], 1)),
+        ..SUITE
+    },
+    Step {
         name: "change-faults",
         what: "every change reaches a webhook, Kafka, MinIO and Cairn under kill -9, a failover and outages",
         tier: Tier::Extended,
@@ -402,7 +417,7 @@ pub const STEPS: &[Step] = &[
         what: "the clustered tests of the admin API pass with all buckets in a second catalog database",
         tier: Tier::Extended,
         paths: SHARDING_PATHS,
-        needs: WITH_MINIO,
+        needs: WITH_MINIO_AND_AWS,
         seconds: 230,
         cpu_seconds: 170,
         minutes_max: 20,
