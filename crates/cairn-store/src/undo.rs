@@ -3,16 +3,18 @@
 //! The catalog's commits keep the versions. This module releases them:
 //!
 //! - `job`: when their period ends, or when they must give way.
+//! - `giving_way`: which of them go first.
 //! - `room`: how much space they may take, and how tenants share it. No I/O.
 //! - [`Store::purge_kept`]: when an administrator asks.
 
+mod giving_way;
 mod job;
 mod room;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::{CatalogResult, Completeness, KeptId, KeptSelection, KeptVersion, ListKept, Page, ReleaseKept};
+use cairn_catalog::{CatalogError, CatalogResult, Completeness, KeptId, KeptSelection, KeptVersion, ListKept, Page, ReleaseKept};
 use cairn_disk::Clock;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::records::{BucketConfig, KeptSize, UndoRecord};
@@ -110,6 +112,21 @@ impl Core {
     pub(crate) async fn release_all_kept(&self, bucket: BucketId) -> CatalogResult<()> {
         while !self.awaits_review().await? && self.release_some_kept(bucket).await? {}
         Ok(())
+    }
+
+    /// Permanently deletes a bucket in the trash that has only kept versions. Errors: `NotFound` if it is no such bucket, and
+    /// `BucketNotEmpty` while a review is due (P5).
+    pub(crate) async fn purge_emptied(&self, author: &Author, bucket: BucketId) -> CatalogResult<()> {
+        if self.awaits_review().await? {
+            return Err(CatalogError::BucketNotEmpty);
+        }
+        if self.with_retries(|catalog| catalog.usage(bucket)).await?.has_versions() {
+            return Err(CatalogError::NotFound("bucket"));
+        }
+        // This comes first, so that the bucket cannot be restored meanwhile.
+        self.with_retries(|catalog| author.commits(catalog).mark_bucket_for_purge(bucket)).await?;
+        self.release_all_kept(bucket).await?;
+        self.delete_purged(author, bucket).await
     }
 }
 

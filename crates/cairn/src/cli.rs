@@ -331,7 +331,7 @@ pub struct ServeOptions {
     #[arg(default_value = "30d", value_parser = parse_history_retention)]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub history_retention: Duration,
-    /// Maximum size of one tenant's bucket history in the catalog; 64KiB to 1GiB
+    /// Maximum size of one tenant's bucket history in the catalog, and again of its overwrites; 64KiB to 1GiB
     #[arg(id = "history.size", long = "history-size", env = "CAIRN_HISTORY_SIZE", value_name = "SIZE")]
     #[arg(default_value = "64MiB", value_parser = size_in(MIB / 16..=GIB), help_heading = BACKGROUND, hide_short_help = true)]
     pub history_size: u64,

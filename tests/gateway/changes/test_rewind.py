@@ -60,7 +60,7 @@ class Rewind(Changing):
         self.refused(f"bucket rewind plain --to {to}", "versioning")
         self.refused("bucket rewind data --to yesterdya", "2h ago")
         self.refused("bucket rewind data --to 2999-01-01", "in the past")
-        self.refused("bucket rewind data --to '2h ago'", "would hide every object")
+        self.refused("bucket rewind data --to '2h ago'", "would remove every object")
         self.refused(f"bucket rewind data --to {to} --prefix 'a/*'", "literal start")
         self.assertEqual(self.counts(f"--to {to}"), [3, 2, 0])
         self.assertEqual(contents(s3, "data"), damaged)

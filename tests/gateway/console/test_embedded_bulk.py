@@ -116,7 +116,7 @@ class Undo(BrowserTest):
         self.sign_in("/buckets/ledger")
         self.click("Rewind")
         self.fill({"Time to return to": "2001-01-01T10:00"})
-        self.sees("would hide every object")
+        self.sees("would remove every object")
         self.fill({"Time to return to": f"{before:%Y-%m-%dT%H:%M:%S}".removesuffix(":00")})
         self.sees("1 newer object will be hidden")
         self.check_page("rewind")

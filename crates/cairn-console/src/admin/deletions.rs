@@ -60,7 +60,7 @@ impl Entries {
         let Some(coverage) = coverage else { return };
         // The merged history is complete only from the latest of the buckets' start times. `None` is less than any time.
         self.since = self.since.take().max(Some(coverage.since));
-        for gap in coverage.gaps {
+        for gap in coverage.gaps.into_iter().chain(coverage.overwrite_gaps) {
             if !self.gaps.contains(&gap.message) {
                 self.gaps.push(gap.message);
             }

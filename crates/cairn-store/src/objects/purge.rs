@@ -13,7 +13,7 @@ use cairn_replica::catalog_port::with_timeout;
 use cairn_types::BucketId;
 use cairn_types::records::{LockRefusal, VersionChange};
 
-use crate::api::{Author, StoreError, StoreResult};
+use crate::api::{Author, StoreResult};
 use crate::core::Core;
 use crate::error::store_error;
 use crate::history::{Detail, HistoryName};
@@ -89,12 +89,14 @@ impl Core {
 impl Store {
     /// How long an empty bucket stays in the trash if it has kept versions (V1). If it gets no time there, they are released now.
     pub(super) async fn period_after_deletion(&self, author: &Author, bucket: BucketId) -> StoreResult<Duration> {
-        let usage = self.usage(bucket).await?;
-        let found = self.stored_bucket(bucket).await?.ok_or(StoreError::NoSuchBucket)?;
         // A job deletes only what an administrator has ordered it to delete for good.
-        let period = if author.is_job() { Duration::ZERO } else { self.core.undo_period(&found.config) };
-        if period.is_zero() && usage.kept.versions > 0 && !usage.has_versions() {
-            self.core.release_all_kept(bucket).await.map_err(store_error)?;
+        let found = if author.is_job() { None } else { self.settings.bucket_by_id(&self.core, bucket).await? };
+        let period = found.map_or(Duration::ZERO, |found| self.undo_period(&found));
+        if period.is_zero() {
+            let usage = self.usage(bucket).await?;
+            if usage.kept.versions > 0 && !usage.has_versions() {
+                self.core.release_all_kept(bucket).await.map_err(store_error)?;
+            }
         }
         Ok(period)
     }
@@ -103,19 +105,28 @@ impl Store {
 impl Purge<'_> {
     async fn turn(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<Purged> {
         self.abort_uploads(bucket).await?;
-        let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
+        let mut limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
         let mut pages = 0;
         let mut has_retained = false;
         while !self.context.should_stop() {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit };
-            let page = with_timeout(self.deadline, self.catalog.list_versions(ListVersions { scope, after })).await?;
+            let request = ListVersions { scope, after: after.clone() };
+            let page = with_timeout(self.deadline, self.catalog.list_versions(request)).await?;
             if self.core.awaits_review().await? {
                 break;
             }
             let targets: Vec<DeleteTarget> = page.entries.into_iter().filter_map(|entry| self.target_of(entry)).collect();
-            after = targets.last().and_then(|last| Some(VersionPosition::Version(last.key.clone(), last.version_id?)));
+            let last = targets.last().and_then(|last| Some(VersionPosition::Version(last.key.clone(), last.version_id?)));
             let count = targets.len();
-            let mut locked = self.delete(bucket, targets).await?;
+            let mut locked = match self.delete(bucket, targets).await {
+                // A commit writes the rows that it keeps, and is refused if they exceed one batch of the log.
+                Err(CatalogError::Refused(_)) if limit > 1 => {
+                    limit /= 2;
+                    continue;
+                }
+                locked => locked?,
+            };
+            after = last;
             if self.lifts_locks {
                 let without_holds = self.lift_holds(bucket, locked).await?;
                 locked = self.delete(bucket, without_holds).await?;

@@ -115,7 +115,7 @@ pub enum RewindOutcome {
     Removed,
     /// A client has changed it meanwhile.
     Skipped,
-    /// The version to restore has just been deleted.
+    /// The version to restore has just been deleted, or its data is lost.
     Gone,
 }
 
@@ -158,7 +158,9 @@ impl Store {
         let RewindScope { to, prefix, is_one_key } = scope;
         self.check_rewind(bucket, reach).await?;
         if to.0 < bucket.created_ms && !bucket.is_imported() {
-            return Err(StoreError::BucketState("the bucket was created after that time, so the rewind would hide every object"));
+            return Err(StoreError::BucketState(
+                "the bucket was created after that time, so the rewind would remove every object",
+            ));
         }
         let sequence = self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence;
         Ok(Rewind { to: to.0, prefix: prefix.to_owned(), is_one_key, started: now.0, sequence, ..Rewind::default() })
@@ -242,6 +244,12 @@ impl Store {
     /// Applies one step of an administrator's plan. Without an author, the step is only previewed.
     pub async fn rewind_key(&self, bucket: &Bucket, step: RewindStep, applier: Option<&Author>) -> StoreResult<RewindOutcome> {
         let RewindStep { key, newest, action, kept } = step;
+        let is_kept = kept.is_some();
+        if let (RewindAction::Restore(_), Some(id)) = (&action, &kept)
+            && self.has_lost_chunk(bucket.id, id).await?
+        {
+            return Ok(RewindOutcome::Gone);
+        }
         let condition = WriteCondition::NewestOrKept(newest);
         let changed = match (action, applier) {
             (RewindAction::Keep, _) => Ok(RewindOutcome::Unchanged),
@@ -265,6 +273,7 @@ impl Store {
         match changed {
             Err(StoreError::PreconditionFailed) => Ok(RewindOutcome::Skipped),
             Err(StoreError::SourceChanged) => Ok(RewindOutcome::Gone),
+            Err(StoreError::Corrupt(_)) if is_kept => Ok(RewindOutcome::Gone),
             other => other,
         }
     }

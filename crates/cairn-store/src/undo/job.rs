@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::state::{Query, QueryResult};
-use cairn_catalog::{CatalogResult, KeptSelection, Limits, ListKept};
+use cairn_catalog::{CatalogResult, KeptSelection, KeptVersion, Limits, ListKept};
 use cairn_disk::Clock;
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_types::ids::ZONE_COUNT;
@@ -15,14 +15,17 @@ use cairn_types::records::{KeptSize, Size, TenantLimitsRecord};
 use cairn_types::{BucketId, CatalogTime, Now, TenantId, ZoneIndex};
 use tokio::time::Instant;
 
-use super::room::{self, ZoneRoom, ZoneSample};
-use crate::api::StoreResult;
+use super::giving_way::{Learnt, Measure, give_way};
+use super::room::{self, Allowance, ZoneRoom, ZoneSample};
+use crate::api::{Author, StoreResult};
 use crate::databases::Databases;
 use crate::error::store_error;
 use crate::store::Store;
 
 /// The name of the job.
 pub const NAME: &str = "undo";
+/// The interval of the rounds in clustered mode.
+const LONGEST_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause between two passes while versions are kept.
 const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// The pause after a pass is at least this multiple of the time that it took to list the buckets.
@@ -34,6 +37,10 @@ const CATALOG_RATE: u64 = 64 << 20;
 const PAGES_PER_TURN: usize = 32;
 /// A tenant's kept versions may take this multiple of its size quota. A rewind of a full quota keeps as much again (M6).
 const QUOTA_FACTOR: u64 = 2;
+/// The most buckets of one tenant that stay in the trash only for their kept versions.
+const EMPTIED_BUCKETS_MAX: usize = 1000;
+/// How long a count of the versions that are not recent is extended, before it starts afresh.
+const RECOUNT_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The counters of the job.
 pub mod counters {
@@ -54,17 +61,20 @@ pub mod counters {
 pub(super) fn registration(databases: &Databases, clock: Arc<dyn Clock>) -> Registration {
     let stores: Vec<_> = databases.all().iter().map(Arc::downgrade).collect();
     let is_local = databases.first().core.replicator.zones().are_local_disks();
+    let lag = Duration::from_secs(if is_local { 30 } else { 180 });
+    let grace = databases.first().core.catalog.limits().garbage_grace;
     let create = move |context| Undo {
         stores: stores.clone(),
         context,
         clock: Arc::clone(&clock),
         is_local,
         next_pass: Instant::now(),
-        rooms: Default::default(),
-        searched: BTreeMap::new(),
+        next_recount: Instant::now(),
+        rooms: std::array::from_fn(|_| ZoneRoom::new(lag, grace, grace <= Limits::default().garbage_grace)),
+        learnt: BTreeMap::new(),
         shortened: BTreeMap::new(),
     };
-    let interval = Duration::from_secs(if is_local { 1 } else { 5 });
+    let interval = if is_local { Duration::from_secs(1) } else { LONGEST_INTERVAL };
     Registration::new(NAME, interval, create).lease(NAME).progress(counters::EXPIRED).pausable().cancellable()
 }
 
@@ -75,22 +85,26 @@ struct Undo {
     /// Whether the catalog is on the zones' disks.
     is_local: bool,
     next_pass: Instant,
+    next_recount: Instant,
     rooms: [ZoneRoom; ZONE_COUNT],
-    /// For each bucket, a time up to which none of the removed versions was written within the period.
-    searched: BTreeMap<BucketId, CatalogTime>,
+    learnt: BTreeMap<BucketId, Learnt>,
     /// Until when each bucket's period has a gap.
     shortened: BTreeMap<BucketId, Instant>,
 }
 
 /// A bucket that has kept versions.
-struct Holder {
-    store: Arc<Store>,
-    id: BucketId,
+pub(super) struct Holder {
+    pub store: Arc<Store>,
+    pub id: BucketId,
     tenant: TenantId,
     period: Duration,
-    kept: KeptSize,
+    pub kept: KeptSize,
+    /// What has given way in this pass.
+    given_up: KeptSize,
+    /// When a client deleted it, if it is in the trash only for its kept versions.
+    emptied: Option<CatalogTime>,
     /// The time of its database at the start of the pass.
-    now: Now,
+    pub now: Now,
 }
 
 impl Holder {
@@ -102,36 +116,38 @@ impl Holder {
     fn expired(&self) -> KeptSelection {
         KeptSelection::RemovedBy(self.period_start())
     }
-}
 
-/// One of the limits on kept versions.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Limit {
-    Chunks,
-    /// The catalog's rows and inline bodies. Only versions that were written within the period give way to it, because the older
-    /// ones were in the catalog before.
-    Catalog,
-    Both,
-}
-
-impl Limit {
-    fn measure(self, size: KeptSize) -> u64 {
-        match self {
-            Self::Chunks => size.chunk_bytes,
-            Self::Catalog => size.catalog_bytes,
-            Self::Both => size.bytes(),
-        }
+    /// Whether a version was written within the period.
+    pub(super) fn is_recent(&self, version: &KeptVersion) -> bool {
+        version.row.created().catalog >= self.period_start()
     }
 
-    fn total(self, holders: &[Holder]) -> u64 {
-        holders.iter().map(|holder| self.measure(holder.kept)).sum()
+    /// Releases these versions before the end of their period.
+    pub(super) async fn give_up(&mut self, versions: &[KeptVersion]) -> CatalogResult<()> {
+        let released = self.store.core.release_kept(self.id, versions, true).await?;
+        self.kept = self.kept.minus(released);
+        self.given_up += released;
+        Ok(())
     }
+}
+
+fn by_tenant(holders: &mut [Holder]) -> impl Iterator<Item = &mut [Holder]> + Send {
+    holders.chunk_by_mut(is_same_tenant)
+}
+
+fn is_same_tenant(first: &Holder, second: &Holder) -> bool {
+    first.tenant == second.tenant
 }
 
 impl Job for Undo {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            if Instant::now() < self.next_pass || !self.context.has_lease().await? {
+            if Instant::now() < self.next_pass {
+                return Ok(false);
+            }
+            if !self.context.has_lease().await? {
+                self.shortened.clear();
+                self.record(&[]);
                 return Ok(false);
             }
             Ok(self.pass().await?)
@@ -144,51 +160,80 @@ impl Undo {
     async fn pass(&mut self) -> StoreResult<bool> {
         let began = Instant::now();
         let stores: Vec<_> = self.stores.iter().filter_map(Weak::upgrade).filter(|store| store.outage().is_none()).collect();
-        let (mut holders, contents) = self.survey(&stores).await?;
-        let pause_min = began.elapsed() * PAUSE_FACTOR;
+        let mut has_any = false;
+        for store in &stores {
+            has_any |= self.unless_failed(store.core.has_kept_versions().await);
+        }
+        let mut holders = Vec::new();
         let mut has_more = false;
-        if let Some(first) = stores.first().filter(|_| !holders.is_empty()) {
+        if let Some(first) = stores.first().filter(|_| has_any) {
+            let mut contents = Size::default();
+            for store in &stores {
+                let surveyed = self.survey(store, &mut holders).await;
+                contents = contents.plus(self.unless_failed(surveyed));
+            }
+            holders.sort_by_key(|holder| (holder.tenant, holder.emptied));
+            let pause_min = began.elapsed() * PAUSE_FACTOR;
             for store in &stores {
                 has_more |= self.expire(store, &mut holders).await;
             }
             let pause = self.make_room(first, &stores, &mut holders, contents).await?;
-            let shortest = holders.iter().map(|holder| holder.period / PAUSE_FACTOR).min().unwrap_or_default();
+            let shortest = holders.iter().map(|holder| holder.period / PAUSE_FACTOR).min().unwrap_or(LONGEST_INTERVAL);
             self.next_pass = began + if has_more { Duration::ZERO } else { pause.min(shortest).max(pause_min).min(PAUSE_MAX) };
         }
-        self.searched.retain(|bucket, _| holders.binary_search_by_key(bucket, |holder| holder.id).is_ok());
-        self.shortened.retain(|_, until| *until > began);
-        self.context.set(counters::VERSIONS, holders.iter().map(|holder| holder.kept.versions).sum());
-        self.context.set(counters::BYTES, Limit::Both.total(&holders));
-        self.context.set(counters::SHORTENED, self.shortened.len() as u64);
+        self.record(&holders);
         Ok(has_more)
     }
 
-    /// Returns the buckets with kept versions that may be released, by ID, and the size of all buckets' contents.
-    async fn survey(&self, stores: &[Arc<Store>]) -> StoreResult<(Vec<Holder>, Size)> {
-        let mut has_any = false;
-        for store in stores {
-            has_any |= store.core.has_kept_versions().await.map_err(store_error)?;
-        }
-        let mut holders = Vec::new();
-        let mut contents = Size::default();
-        for store in stores.iter().filter(|_| has_any) {
-            let mut buckets = store.all_usage().await?;
-            contents = contents.plus(buckets.iter().map(|bucket| bucket.usage.size()).sum());
-            buckets.retain(|bucket| bucket.usage.kept.versions > 0);
-            if buckets.is_empty() || store.core.awaits_review().await.map_err(store_error)? {
-                continue;
-            }
-            let found = store.buckets_by_id(&buckets.iter().map(|bucket| bucket.id).collect::<Vec<_>>()).await?;
-            let now = Now { catalog: store.core.query(|catalog| catalog.time()).await?, wall: self.clock.wall_time() };
-            for bucket in buckets {
-                let Some(found) = found.get(&bucket.id) else { continue };
-                let tenant = found.record.trashed.as_ref().map_or(found.record.tenant, |trashed| trashed.tenant);
-                let period = store.core.undo_period(&found.config);
-                holders.push(Holder { store: Arc::clone(store), id: bucket.id, tenant, period, kept: bucket.usage.kept, now });
+    /// Updates the counters, and what the next pass remembers.
+    fn record(&mut self, holders: &[Holder]) {
+        let now = Instant::now();
+        self.shortened.retain(|_, until| *until > now);
+        let mut given_up = KeptSize::default();
+        for holder in holders.iter().filter(|holder| holder.given_up.versions > 0) {
+            given_up += holder.given_up;
+            if self.shortened.insert(holder.id, now + holder.period).is_none() {
+                tracing::warn!(bucket = holder.id.0, "kept versions give way before the end of their undo period");
             }
         }
-        holders.sort_by_key(|holder| holder.id);
-        Ok((holders, contents))
+        self.rooms.iter_mut().for_each(|room| room.add_released(now, given_up.chunk_bytes));
+        let mut learnt = std::mem::take(&mut self.learnt);
+        self.learnt = holders.iter().filter_map(|holder| learnt.remove_entry(&holder.id)).collect();
+        if now >= self.next_recount {
+            self.learnt.values_mut().for_each(Learnt::forget_count);
+            self.next_recount = now + RECOUNT_INTERVAL;
+        }
+        self.context.add(counters::GIVEN_WAY, given_up.versions);
+        self.context.set(counters::VERSIONS, holders.iter().map(|holder| holder.kept.versions).sum());
+        self.context.set(counters::BYTES, Measure::Both.total(holders));
+        self.context.set(counters::SHORTENED, self.shortened.len() as u64);
+    }
+
+    /// Adds a database's buckets whose kept versions may be released, and returns the size of everything else in it.
+    async fn survey(&self, store: &Arc<Store>, holders: &mut Vec<Holder>) -> StoreResult<Size> {
+        let mut buckets = store.all_usage().await?;
+        let contents: Size = buckets.iter().map(|bucket| bucket.usage.size()).sum();
+        buckets.retain(|bucket| bucket.usage.kept.versions > 0);
+        if buckets.is_empty() || store.core.awaits_review().await.map_err(store_error)? {
+            return Ok(contents.plus(Size { data: buckets.iter().map(|bucket| bucket.usage.kept.bytes()).sum(), metadata: 0 }));
+        }
+        let found = store.buckets_by_id(&buckets.iter().map(|bucket| bucket.id).collect::<Vec<_>>()).await?;
+        let now = Now { catalog: store.core.query(|catalog| catalog.time()).await?, wall: self.clock.wall_time() };
+        for bucket in buckets {
+            let Some(found) = found.get(&bucket.id) else { continue };
+            let trashed = bucket.record.trashed.as_ref();
+            holders.push(Holder {
+                store: Arc::clone(store),
+                id: bucket.id,
+                tenant: trashed.map_or(bucket.record.tenant, |trashed| trashed.tenant),
+                period: store.core.undo_period(&found.config),
+                kept: bucket.usage.kept,
+                given_up: KeptSize::default(),
+                emptied: trashed.filter(|_| !bucket.usage.has_versions()).map(|trashed| trashed.since.catalog),
+                now,
+            });
+        }
+        Ok(contents)
     }
 
     /// Releases the expired versions in one database. Returns whether more remain. A failure does not block the other buckets.
@@ -203,7 +248,7 @@ impl Undo {
             for (index, holder) in batch.iter_mut().enumerate() {
                 if !matches!(results.get(index), Some(Some(QueryResult::ListKept(page))) if page.entries.is_empty()) {
                     let outcome = self.expire_in(holder).await;
-                    has_more |= self.unless_failed(holder.id, outcome);
+                    has_more |= self.unless_failed(outcome);
                 }
             }
         }
@@ -225,10 +270,10 @@ impl Undo {
         Ok(true)
     }
 
-    /// Records the failure of a bucket's turn.
-    fn unless_failed<T: Default>(&self, bucket: BucketId, outcome: CatalogResult<T>) -> T {
+    /// Records a failure that must not block the other buckets and databases.
+    fn unless_failed<T: Default>(&self, outcome: Result<T, impl std::fmt::Display>) -> T {
         outcome.unwrap_or_else(|error| {
-            self.context.record_error(format!("cannot release the kept versions of bucket {}: {error}", bucket.0));
+            self.context.record_error(error);
             T::default()
         })
     }
@@ -243,28 +288,39 @@ impl Undo {
     ) -> StoreResult<Duration> {
         let tenants: Vec<_> = holders.iter().map(|holder| holder.tenant).collect();
         let limits = first.tenant_settings::<TenantLimitsRecord>(&tenants, TenantLimitsRecord::name).await?;
-        let quota = |tenant| limits.get(&tenant).and_then(|limits| limits.size).unwrap_or(u64::MAX).saturating_mul(QUOTA_FACTOR);
-        self.apply(Limit::Both, holders, u64::MAX, quota).await;
+        for own in by_tenant(holders) {
+            if let Some(quota) = limits.get(&own[0].tenant).and_then(|limits| limits.size) {
+                let most = quota.saturating_mul(QUOTA_FACTOR);
+                self.share_out(own, Measure::Both, Allowance { recent: most, all: most }).await;
+            }
+            let emptied = own.partition_point(|holder| holder.emptied.is_none());
+            for holder in own.iter().skip(emptied + EMPTIED_BUCKETS_MAX) {
+                let purged = holder.store.core.purge_emptied(Author::TRASH, holder.id).await;
+                self.unless_failed(purged);
+            }
+        }
 
         let in_catalog = first.config().undo.catalog_bytes_min.max(contents.metadata);
-        self.apply(Limit::Catalog, holders, in_catalog, |_| u64::MAX).await;
+        if Measure::Catalog.total(holders) > in_catalog {
+            self.limit_catalog(holders, in_catalog).await;
+        }
 
-        let (limit, contents) =
-            if self.is_local { (Limit::Both, contents.data + contents.metadata) } else { (Limit::Chunks, contents.data) };
-        let in_zones = self.room_in_zones(first, stores, contents, limit.total(holders)).await;
-        self.apply(limit, holders, in_zones, |_| u64::MAX).await;
+        let measure = if self.is_local { Measure::Both } else { Measure::Chunks };
+        let in_zones = self.room_in_zones(first, stores, holders, contents).await;
+        self.share_out(holders, measure, in_zones).await;
 
-        let catalog_seconds = in_catalog.saturating_sub(Limit::Catalog.total(holders)) / CATALOG_RATE;
-        Ok(Duration::from_secs(catalog_seconds.min(in_zones.saturating_sub(limit.total(holders)) / CHUNK_RATE)))
+        let catalog_seconds = in_catalog.saturating_sub(Measure::Catalog.total(holders)) / CATALOG_RATE;
+        Ok(Duration::from_secs(catalog_seconds.min(in_zones.recent.saturating_sub(measure.total(holders)) / CHUNK_RATE)))
     }
 
     /// How much the zone with the least room can keep. A zone that does not report its free space sets no limit.
-    async fn room_in_zones(&mut self, first: &Store, stores: &[Arc<Store>], contents: u64, kept: u64) -> u64 {
-        let usages = futures::future::join_all(stores.iter().map(|store| store.core.replicator.zones().usages())).await;
+    async fn room_in_zones(&mut self, first: &Store, stores: &[Arc<Store>], holders: &[Holder], contents: Size) -> Allowance {
+        let (rows, kept_in_catalog) = if self.is_local { (contents.metadata, Measure::Catalog.total(holders)) } else { (0, 0) };
+        let (contents, kept) = (contents.data + rows, Measure::Chunks.total(holders) + kept_in_catalog);
+        let usages: Vec<_> = stores.iter().map(|store| store.core.replicator.zones().usages()).collect();
+        let usages = futures::future::join_all(usages).await;
         let config = first.config();
-        let frees_garbage = first.core.catalog.limits().garbage_grace <= Limits::default().garbage_grace;
-        let lag = Duration::from_secs(if self.is_local { 30 } else { 180 });
-        let mut allowance = u64::MAX;
+        let mut least = Allowance::UNLIMITED;
         for (zone, room) in ZoneIndex::ALL.into_iter().zip(&mut self.rooms) {
             // Each database has its own volumes, and all see the same free space.
             let reported: Vec<_> = usages.iter().filter_map(|zones| zones.get(zone.get())?.as_ref().ok()).collect();
@@ -273,62 +329,41 @@ impl Undo {
             let free = free.saturating_sub(config.zones.short_bytes) / config.undo.zones_on_one_disk + allocated;
             let stored = reported.iter().map(|usage| usage.bytes).sum();
             let is_short = first.core.replicator.zones().is_short_of_space(zone).await;
-            let sample = ZoneSample { at: Instant::now(), free, stored, contents, kept, frees_garbage, is_short };
-            allowance = allowance.min(room.allowance(sample, lag));
+            let own = room.allowance(ZoneSample { at: Instant::now(), free, stored, contents, kept, kept_in_catalog, is_short });
+            least = Allowance { recent: least.recent.min(own.recent), all: least.all.min(own.all) };
         }
-        allowance
+        least
     }
 
-    /// Makes the buckets give way that have more than their share of `allowance`.
-    async fn apply(&mut self, limit: Limit, holders: &mut [Holder], allowance: u64, limit_of: impl Fn(TenantId) -> u64 + Send) {
-        let sizes: Vec<_> = holders.iter().map(|holder| (holder.tenant, limit.measure(holder.kept))).collect();
-        let excess = room::excess(&sizes, allowance, limit_of);
-        for (holder, excess) in holders.iter_mut().zip(excess).filter(|(_, excess)| *excess > 0) {
-            let outcome = match self.give_way(holder, limit, excess, true).await {
-                Ok(left) if left > 0 && limit != Limit::Catalog => self.give_way(holder, limit, left, false).await,
-                outcome => outcome,
-            };
-            self.unless_failed(holder.id, outcome);
+    /// Makes the tenants give way that have more than their share of `allowance`.
+    async fn share_out(&mut self, holders: &mut [Holder], measure: Measure, allowance: Allowance) {
+        for (allowance, only_recent) in [(allowance.recent.min(allowance.all), true), (allowance.all, false)] {
+            let sizes: Vec<_> = by_tenant(holders).map(|own| measure.total(own)).collect();
+            self.cut(holders, sizes, allowance, measure, only_recent).await;
         }
     }
 
-    /// Releases the versions that were removed last, until `excess` bytes are gone. With `only_recent`, it takes only those that
-    /// were written within the period. Returns what remains of the excess.
-    async fn give_way(&mut self, holder: &mut Holder, limit: Limit, mut excess: u64, only_recent: bool) -> CatalogResult<u64> {
-        let core = &holder.store.core;
-        let selection = KeptSelection::RemovedBy(holder.now.catalog);
-        let written_since = if only_recent { holder.period_start() } else { CatalogTime(0) };
-        let searched = self.searched.get(&holder.id).copied().filter(|_| only_recent);
-        let mut after = None;
-        loop {
-            let page = core.list_kept(holder.id, &selection, after).await?;
-            after = page.next_after().map(|last| last.id.clone()).filter(|last| Some(last.removed) > searched);
-            let mut chosen = Vec::new();
-            for version in page.entries {
-                let size = limit.measure(version.size());
-                if excess > 0 && size > 0 && version.row.created().catalog >= written_since {
-                    excess = excess.saturating_sub(size);
-                    chosen.push(version);
-                }
+    /// Like [`Undo::share_out`], for the catalog. Only recent versions count, because the others were in the catalog before.
+    async fn limit_catalog(&mut self, holders: &mut [Holder], allowance: u64) {
+        let mut sizes = Vec::new();
+        for own in by_tenant(holders) {
+            let mut size = 0;
+            for holder in &*own {
+                let recent = self.learnt.entry(holder.id).or_default().recent_catalog_bytes(holder).await;
+                size += self.unless_failed(recent);
             }
-            let released = core.release_kept(holder.id, &chosen, true).await?;
-            if released.versions > 0 {
-                holder.kept = holder.kept.minus(released);
-                self.context.add(counters::GIVEN_WAY, released.versions);
-                if self.shortened.insert(holder.id, Instant::now() + holder.period).is_none() {
-                    tracing::warn!(bucket = holder.id.0, "kept versions give way before the end of their undo period");
-                }
-            }
-            self.context.record_progress();
-            if excess == 0 {
-                return Ok(0);
-            }
-            if after.is_none() {
-                // A commit that was still running may have an earlier time. Other limits also skip versions without chunks.
-                if limit != Limit::Chunks {
-                    self.searched.insert(holder.id, holder.now.catalog.before(PAUSE_MAX));
-                }
-                return Ok(excess);
+            sizes.push(size);
+        }
+        self.cut(holders, sizes, allowance, Measure::Catalog, true).await;
+    }
+
+    /// Reduces each tenant from its size in `sizes` to an equal share.
+    async fn cut(&mut self, holders: &mut [Holder], sizes: Vec<u64>, allowance: u64, measure: Measure, only_recent: bool) {
+        let share = room::share(sizes.clone(), allowance);
+        for (own, size) in by_tenant(holders).zip(sizes) {
+            if size > share {
+                let outcome = give_way(own, &mut self.learnt, measure, size - share, only_recent).await;
+                self.unless_failed(outcome);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Finds, creates and deletes accounts.
 
+use cairn_types::records::EntityKind;
 use cairn_types::{AccountId, AccountNumber, TenantId};
 
 use super::{Directory, check_line, find_tenant, selected_tenant};
@@ -132,9 +133,14 @@ impl Directory {
         }
     }
 
-    /// Whether the account has a key, or a bucket outside the trash.
+    /// Whether the account has a key, a user, a group, a policy, or a bucket outside the trash.
     async fn is_in_use(&self, id: AccountId) -> AdministrationResult<bool> {
         let Some(account) = self.store.account(id).await? else { return Ok(false) };
+        for kind in EntityKind::ALL {
+            if self.store.entities_of(account.tenant).all(kind, None).await?.iter().any(|entity| entity.record.account == id) {
+                return Ok(true);
+            }
+        }
         let has_key = !self.store.list_access_keys(Some(id).into(), None, 1).await?.entries.is_empty();
         Ok(has_key || self.buckets(account.tenant).await?.iter().any(|bucket| bucket.owner == id))
     }

@@ -128,11 +128,11 @@ impl Directory {
     /// Permanently deletes buckets in the trash that have only kept versions.
     pub(super) async fn purge_emptied(&self, author: &Author, buckets: &[TrashedBucket]) -> AdministrationResult<()> {
         for bucket in buckets {
-            let core = &self.databases.get(bucket.id.database())?.core;
-            core.release_all_kept(bucket.id).await?;
-            match core.delete_purged(author, bucket.id).await {
+            match self.databases.get(bucket.id.database())?.core.purge_emptied(author, bucket.id).await {
                 Ok(()) | Err(CatalogError::NoSuchBucket) => {}
-                Err(CatalogError::BucketNotEmpty) => return Err(AdministrationError::in_use("account")),
+                Err(CatalogError::BucketNotEmpty | CatalogError::NotFound(_)) => {
+                    return Err(AdministrationError::in_use("account"));
+                }
                 Err(error) => return Err(error.into()),
             }
         }
