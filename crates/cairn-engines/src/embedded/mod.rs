@@ -6,7 +6,6 @@ mod origin;
 mod retired;
 mod slot;
 pub mod space;
-mod strays;
 mod supervisor;
 
 use std::io;
@@ -14,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::embedded::keyvalue::KeyValueEngine;
-use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
+use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
 use cairn_catalog::embedded::log::replicated::{self, Replicated, StartError, ZoneLocation};
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
 use cairn_catalog::{Limits, ListAfter};
@@ -34,7 +33,6 @@ use tokio::sync::{oneshot, watch};
 use crate::master_key::ShareSupervisor;
 pub use slot::ZoneSlot;
 pub use space::DELETION_RESERVE_BYTES;
-pub use strays::key_value_engine;
 
 /// The settings of all engines.
 #[derive(Clone)]
@@ -69,7 +67,7 @@ pub struct Supervision {
 impl Default for EngineSettings {
     fn default() -> Self {
         Self {
-            key_value: key_value_engine(LsmTreeOptions::default()),
+            key_value: Arc::new(LsmTreeEngine::new(LsmTreeOptions::default())),
             log: replicated::Settings::default(),
             limits: Limits::default(),
             wait_max: Duration::from_secs(30),

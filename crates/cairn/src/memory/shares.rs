@@ -1,8 +1,10 @@
 //! Divides a budget. Each size rises linearly from its value at the minimum budget to the component's default at the standard
 //! one. `docs/operations/memory.md` lists the results.
 
-use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
-use cairn_engines::embedded::{EngineSettings, key_value_engine};
+use std::sync::Arc;
+
+use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
+use cairn_engines::embedded::EngineSettings;
 use cairn_s3::Limits;
 use cairn_store::StoreConfig;
 
@@ -78,7 +80,7 @@ impl Budget {
 
     /// The engines of an embedded store.
     pub fn engines(self, key_value: LsmTreeOptions) -> EngineSettings {
-        let mut settings = EngineSettings { key_value: key_value_engine(key_value), ..EngineSettings::default() };
+        let mut settings = EngineSettings { key_value: Arc::new(LsmTreeEngine::new(key_value)), ..EngineSettings::default() };
         let sequencer = &mut settings.log.sequencer;
         sequencer.recent_bytes_max = self.between(4 * MIB, sequencer.recent_bytes_max);
         sequencer.lag_bytes_max = self.between(16 * MIB, sequencer.lag_bytes_max);

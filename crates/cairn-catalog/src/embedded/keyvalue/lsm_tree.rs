@@ -63,6 +63,7 @@ mod idle_compaction;
 mod leftovers;
 mod reclaiming;
 mod scrub;
+mod strays;
 mod tombstones;
 mod view;
 
@@ -152,6 +153,7 @@ impl LsmTreeEngine {
 
 impl KeyValueEngine for LsmTreeEngine {
     fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+        strays::move_all_aside(directory);
         Ok(Arc::new(LsmTreeStore::open(self, directory)?))
     }
 }

@@ -31,11 +31,9 @@ impl LsmTreeEngine {
 
 fn link_all(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
-    // In these directories, the library refuses another program's file.
-    let is_numbered = from.ends_with("tree/tables") || from.ends_with("tree/blobs");
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        if is_numbered && entry.file_name().to_string_lossy().parse::<u64>().is_err() {
+        if super::strays::is_stray(&entry) {
             continue;
         }
         let original = entry.path();

@@ -7,39 +7,31 @@
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
-use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError};
+/// The directories of a tree in which the library accepts only numbered files.
+const NUMBERED: [&str; 2] = ["tree/tables", "tree/blobs"];
 
-/// The key-value engine for catalogs on real disks.
-pub fn key_value_engine(options: LsmTreeOptions) -> Arc<dyn KeyValueEngine> {
-    Arc::new(TolerantEngine(LsmTreeEngine::new(options)))
-}
-
-struct TolerantEngine(LsmTreeEngine);
-
-impl KeyValueEngine for TolerantEngine {
-    fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
-        for name in ["tables", "blobs"] {
-            // The library reports a directory that cannot be listed.
-            let entries = fs::read_dir(directory.join("tree").join(name)).into_iter().flatten().flatten();
-            let strays: Vec<DirEntry> = entries.filter(is_stray).collect();
-            if !strays.is_empty()
-                && let Err(error) = move_aside(directory, &strays)
-            {
-                tracing::warn!(%error, directory = %directory.display(), "cannot move foreign files out of the catalog");
-            }
+/// Moves the foreign entries out of the tree in `directory`.
+pub(super) fn move_all_aside(directory: &Path) {
+    for name in NUMBERED {
+        // The library reports a directory that cannot be listed.
+        let entries = fs::read_dir(directory.join(name)).into_iter().flatten().flatten();
+        let strays: Vec<DirEntry> = entries.filter(is_stray).collect();
+        if !strays.is_empty()
+            && let Err(error) = move_aside(directory, &strays)
+        {
+            tracing::warn!(%error, directory = %directory.display(), "cannot move foreign files out of the catalog");
         }
-        self.0.open(directory)
     }
 }
 
-fn is_stray(entry: &DirEntry) -> bool {
+/// Whether the library refuses a tree that has this entry.
+pub(super) fn is_stray(entry: &DirEntry) -> bool {
+    let is_among_numbered = entry.path().parent().is_some_and(|parent| NUMBERED.iter().any(|name| parent.ends_with(name)));
     let name = entry.file_name();
     let name = name.to_string_lossy();
     let is_skipped_by_library = name == ".DS_Store" || name.starts_with("._");
-    !is_skipped_by_library && name.parse::<u64>().is_err()
+    is_among_numbered && !is_skipped_by_library && name.parse::<u64>().is_err()
 }
 
 fn move_aside(directory: &Path, strays: &[DirEntry]) -> io::Result<()> {
