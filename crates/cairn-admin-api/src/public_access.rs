@@ -65,16 +65,6 @@ crate::endpoint::endpoints! {
         = delete("/v1/domains/{domain}", "remove a custom domain").fails(&[NotFound]);
 }
 
-/// Whether a name is one DNS label that ends with a Kubernetes UID, like the names that COSI gives to buckets and accounts. No
-/// other bucket gets such a name by chance, so it can be a public name of its bucket (A3).
-#[must_use]
-pub fn ends_with_uid(name: &str) -> bool {
-    const UID_LENGTH: usize = 36;
-    let uid = name.get(name.len().saturating_sub(UID_LENGTH)..).unwrap_or_default();
-    let is_hexadecimal = uid.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
-    !name.contains('.') && is_hexadecimal && uid.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-}
-
 /// The URLs of a bucket. Each ends with a slash, which an object key follows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

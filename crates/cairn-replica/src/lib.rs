@@ -22,7 +22,7 @@
 //! | `simulation` | Deterministic tests under injected faults. |
 //!
 //! Decisions are separate from I/O. Modules marked "No I/O" take state and events and return actions, which a driver then
-//! performs. docs/design/replication.md lists the failure scenarios that the design covers.
+//! performs. docs/design/replication.md has the design.
 
 pub mod catalog_port;
 pub mod checkpoint;

@@ -25,7 +25,7 @@ pub use format::StoreFormat;
 pub use ids::{BlobId, BucketId, ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, ZoneName};
 pub use object::{
     AccountId, AccountNumber, BucketName, Checksum, ChecksumAlgorithm, ChecksumType, ETag, ObjectKey, ObjectMetadata, TenantId,
-    UploadId, VersionId,
+    UploadId, VersionId, ends_with_uid,
 };
 pub use time::{CatalogTime, Now, WallTime};
 pub use version_id::ForeignId;

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints, ends_with_uid};
+use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints};
 use cairn_s3::http::target::custom_domain_name;
 use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use cairn_store::directory::{TenantNames, find_tenant};
+use cairn_types::ends_with_uid;
 use cairn_types::records::DomainRecord;
 
 use crate::Services;

@@ -3,9 +3,8 @@
 //! A grant creates its Secret before it publishes the bucket. A withdrawal reads the Secrets again after each change, so it never
 //! undoes a concurrent grant for good.
 
-use cairn_admin_api::ends_with_uid;
-use cairn_types::BucketName;
 use cairn_types::records::KeyIssuer;
+use cairn_types::{BucketName, ends_with_uid};
 
 use super::driver::{BucketId, Driver};
 use super::grpc::Status;

@@ -9,8 +9,6 @@
 //! arrived. A sweep therefore lists only what was written since the earliest unswept session: typically a few hours of writes,
 //! whatever the size of the store. Rare full sweeps find writes that arrived after every deadline, and copies whose deletion
 //! failed after their record released them. A full sweep of a large store takes weeks, so incremental sweeps run beside it.
-//!
-//! docs/design/replication.md lists the failure scenarios.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cairn_store::api::{Bucket, StoreSettings as _, alias_bucket_id};
-use cairn_types::TenantId;
 use cairn_types::records::DomainRecord;
+use cairn_types::{TenantId, ends_with_uid};
 use http::header::HOST;
 use http::request::Parts;
 
@@ -100,9 +100,7 @@ impl Shared {
 
     /// Like [`Self::resolve_bucket`], for an anonymous client. A COSI claim's bucket can be in any tenant (ADR 129).
     pub(crate) async fn resolve_public_bucket(&self, name: &str) -> S3Result<Option<Arc<Bucket>>> {
-        // Such a name ends with a UID. One with a dot could be a custom domain.
-        const UID_LENGTH: usize = 36;
-        let may_be_stored = name.len() >= UID_LENGTH && !name.contains('.') && alias_bucket_id(name).is_none();
+        let may_be_stored = ends_with_uid(name) && alias_bucket_id(name).is_none();
         let stored = if may_be_stored { Box::pin(self.store.setting::<DomainRecord>(name)).await? } else { None };
         self.resolve_bucket(self.default_tenant, stored.as_ref().map_or(name, |record| record.alias.as_str())).await
     }
