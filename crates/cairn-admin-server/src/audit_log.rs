@@ -209,6 +209,7 @@ logged_inputs! {
     accept_data_loss = "/acceptDataLoss",
     max_retention_days = "/days",
     grace_seconds = "/graceSeconds",
+    period_seconds = "/periodSeconds",
     overlap_seconds = "/overlapSeconds",
     noncurrent_versions = "/noncurrentVersions",
     uploads = "/uploads",
@@ -333,7 +334,7 @@ mod tests {
         for methods in document["paths"].as_object().unwrap().values() {
             for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {
                 // A query with a body is not a mutation.
-                if ["previewLifecycle", "traceRequests", "checkBucketSettings", "checkDeclaredKey"]
+                if ["previewLifecycle", "traceRequests", "checkBucketSettings", "checkDeclaredKey", "findIssuedKeys"]
                     .iter()
                     .any(|id| operation["operationId"] == *id)
                 {

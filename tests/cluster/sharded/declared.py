@@ -41,7 +41,9 @@ CALLS = [
     *(Call(f"GET {name}") for name in ["audit", "encryption", "openapi.json", "root-keys", "s3-endpoint", "storage-classes"]),
     *(Call(f"GET {name}") for name in ["accounts", "iam/users", "keys", "kms-keys", "people", "roles", "upgrade"]),
     *(Call(f"GET {name}") for name in ["tenants?withLimits=true", "tenants/default", "tenants/default/limits"]),
+    Call("GET bucket-documents"),
     Call("GET buckets/second/history"),
+    Call("GET history"),
     Call("POST trace", {"last": True}),
     # Tenants, accounts and keys
     Call("POST tenants", {"name": "$run"}),
@@ -63,6 +65,7 @@ CALLS = [
     Call("DELETE keys/$key"),
     Call("POST declared-keys", {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),
+    Call("POST declared-keys/issued", {"accessKeyIds": [DECLARED["accessKeyId"]]}),
     Call("POST iam/users", {"name": "$run"}),
     Call("GET iam/users/$run"),
     Call("POST iam/users/$run/check", {"enabled": False}),
@@ -95,6 +98,9 @@ CALLS = [
     Call("POST buckets/$bucket/limits", {}),
     Call("POST buckets/$bucket/quota", {"objects": 1000}),
     Call("POST buckets/$bucket/versioning", {"enabled": True}),
+    Call("GET buckets/$bucket/undo"),
+    Call("POST buckets/$bucket/undo", {}),
+    Call("POST buckets/$bucket/purge-kept-versions", {"prefix": "unused/", "apply": True}),
     Call("POST buckets/$bucket/rewind", {"to": "$now"}),
     Call("POST buckets/$bucket/public-prefixes", {"prefixes": ["open/"]}),
     Call("DELETE buckets/$bucket/public-prefixes"),
@@ -169,5 +175,5 @@ JOBS = {
         volume-index wal-switch write-probe""",
     UNAFFECTED: """backup-schedule certificates console-sessions console-traffic history history-pruning metering rate-limits
         trace vault-check""",
-    SKIPS: "bucket-names bucket-sizes import server-access-logs tenant-deletion",
+    SKIPS: "bucket-names bucket-sizes import server-access-logs tenant-deletion undo",
 }

@@ -88,6 +88,7 @@ CALLS = [
     # Buckets
     Call(f"GET buckets/data?{OWN}"),
     *(Call(f"GET buckets/data/{part}?{OWN}") for part in ["config/policy", "history", "limits", "locks", "prefixes"]),
+    Call(f"GET history?{OWN}"),
     Call(f"GET buckets/data/config/cors/json?{OWN}"),
     Call(f"POST buckets/data/check?{OWN}", {"versioning": True}),
     Call(f"POST buckets/data/config/cors?{OWN}", {"document": json.dumps(CORS)}),
@@ -95,6 +96,7 @@ CALLS = [
     Call(f"POST buckets/data/applied-fields?{OWN}", {"field": "cors", "entry": "set"}),
     Call(f"GET buckets/data/applied-fields?{OWN}"),
     Call(f"GET buckets/data/acl?{OWN}"),
+    Call(f"GET bucket-documents?{OWN}"),
     Call("GET s3-endpoint"),
     Call("POST declared-buckets", TENANT | {"name": "declared"}),
     Call(f"POST declared-buckets/declared?{OWN}", {"users": [""]}),
@@ -103,11 +105,15 @@ CALLS = [
     Call(f"DELETE buckets/declared?{OWN}"),
     Call("POST declared-keys", TENANT | {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),
+    Call("POST declared-keys/issued", {"accessKeyIds": [DECLARED["accessKeyId"]]}),
     Call(f"POST buckets/data/lifecycle-preview?{OWN}", {}),
     Call(f"POST buckets/data/expire?{OWN}", {"noncurrentVersions": True, "uploads": True}),
     Call(f"POST buckets/data/limits?{OWN}", {"requestsPerSecond": 1000}),
     Call(f"POST buckets/data/quota?{OWN}", {"objects": 1000}),
     Call(f"POST buckets/data/versioning?{OWN}", {"enabled": True}),
+    Call(f"GET buckets/data/undo?{OWN}"),
+    Call(f"POST buckets/data/undo?{OWN}", {}),
+    Call(f"POST buckets/data/purge-kept-versions?{OWN}", {"prefix": "unused/"}),
     Call(f"POST buckets/data/rewind?{OWN}", {"to": "$now"}),
     Call(f"POST buckets/data/object-lock?{OWN}", {}),
     Call(f"GET public-access-block?{OWN}"),
@@ -177,7 +183,7 @@ JOBS = {
         rate-limits recovery repair repair-pace server-access-logs trace write-probe""",
     # A zone counts as offline until a new gateway has reached it, and the survey scans meanwhile.
     PAGED: """bucket-sizes delivery history-pruning lifecycle orphans scrub storage-classes tenant-deletion
-        survey trash volume-index""",
+        survey trash undo volume-index""",
     EACH: "audit",
 }
 # The jobs whose scan the test waits for.

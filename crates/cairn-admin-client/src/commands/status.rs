@@ -13,6 +13,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::output::Output;
+use crate::progress::Progress;
 use crate::render::facts::Facts;
 use crate::render::{bytes, count, verdict};
 use crate::{Client, ClientResult};
@@ -83,8 +84,9 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
             in_time(latest_backup(client)),
         ))
     };
-    let (status, checks) = tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks))?;
-    let (weak_points, usage, traffic, upgrade, of_services, warnings, backup) = checks;
+    let both = async { tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks)) };
+    let (status, checks) = Progress::during(output, "Checking the store, and sampling its traffic.", Box::pin(both)).await?;
+    let (weak_points, usage, traffic, upgrade, (of_services, undo), warnings, backup) = checks;
     let reasons = status.weak_points(weak_points.as_ref().ok().map(|found| found.reasons.clone()));
     let has_weak_points = reasons.as_ref().map(|reasons| !reasons.is_empty());
     let placement = weak_points.as_ref().ok().and_then(|found| found.placement.clone());
@@ -97,7 +99,9 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let backup_warning = |latest: &Option<Backup>| super::backup::warning(latest.as_ref()?);
     attention.extend(attention::of("the backup", backup.as_ref().map_err(Clone::clone), backup_warning));
     let is_backing_up = matches!(&backup, Ok(Some(latest)) if latest.state == BackupState::Running);
-    if is_backing_up && status.zones.iter().any(|zone| zone.is_full) {
+    let is_full = status.zones.iter().any(|zone| zone.is_full);
+    attention.extend(undo.iter().flat_map(|job| attention::of_undo(&job.counts, job.state, is_full)));
+    if is_backing_up && is_full {
         attention.push("The space of deleted objects waits for the running backup; `cairn backup stop` frees it.".to_owned());
     }
     let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
@@ -287,12 +291,12 @@ impl Traffic {
         let rate = |total: u64| total.saturating_mul(1000).div_ceil(self.sample_ms.max(1));
         let TraceCounts { requests, errors, received_bytes, sent_bytes, .. } = self.counts;
         format!(
-            "{}, {}, {}/s in, {}/s out (a sample of {} s on {})\n{}",
+            "{}, {}, {}/s in, {}/s out (a sample of {:.1} s on {})\n{}",
             count(rate(requests), "request/s", "requests/s"),
             count(rate(errors), "error/s", "errors/s"),
             bytes(rate(received_bytes)),
             bytes(rate(sent_bytes)),
-            (self.sample_ms + 500) / 1000,
+            Duration::from_millis(self.sample_ms).as_secs_f64(),
             count(self.gateways.len() as u64, "gateway", "gateways"),
             self.warnings.join("\n")
         )
@@ -371,6 +375,18 @@ mod tests {
         (store.promotion_gates[0].blocked, store.promotion_gates[0].waits_for) = (Some("why".to_owned()), vec!["a".to_owned()]);
         let findings = attention::of_zones(&store);
         assert!(findings[0].contains("waits for a.") && findings[0].contains("catalog promote --database 0`"), "{findings:?}");
+    }
+
+    #[test]
+    fn kept_versions_need_attention_only_if_they_give_way() {
+        use cairn_admin_api::JobState::{Idle, Paused};
+        let counts = |shortened| {
+            std::collections::BTreeMap::from([("kept_bytes".to_owned(), 5), ("buckets_shortened".to_owned(), shortened)])
+        };
+        assert!(attention::of_undo(&counts(0), Idle, false).is_empty());
+        assert!(attention::of_undo(&counts(2), Idle, false)[0].contains("shortened in 2 buckets"));
+        assert!(attention::of_undo(&counts(0), Idle, true)[0].contains("are giving way"));
+        assert!(attention::of_undo(&counts(0), Paused, true)[0].contains("job resume undo"));
     }
 
     #[test]

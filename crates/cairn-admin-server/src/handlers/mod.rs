@@ -4,6 +4,7 @@ pub mod audit;
 pub mod backup;
 pub mod bucket_check;
 pub mod bucket_config;
+mod bucket_documents;
 mod bucket_policy;
 pub mod buckets;
 pub mod changes;
@@ -43,6 +44,7 @@ pub mod roles;
 pub mod storage_classes;
 mod trace;
 pub mod trash;
+mod undo;
 pub mod upgrade;
 pub mod usage;
 pub mod vault;
@@ -58,6 +60,7 @@ pub fn routes() -> Routes {
         backup::routes,
         bucket_check::routes,
         bucket_config::routes,
+        bucket_documents::routes,
         buckets::routes,
         changes::routes,
         clusters::routes,
@@ -89,6 +92,7 @@ pub fn routes() -> Routes {
         roles::routes,
         storage_classes::routes,
         trash::routes,
+        undo::routes,
         upgrade::routes,
         usage::routes,
         warnings::routes,

@@ -38,7 +38,7 @@ END $do$";
 
 const DECLINE_EVERYTHING: &str = "DO $$ BEGIN
     EXECUTE replace(pg_get_functiondef('check_fast_path'::regproc), 'take_locks(ids, are_shared)', 'other_case(''test'')');
-    EXECUTE replace(pg_get_functiondef('put_version_2'::regproc), 'BEGIN', 'BEGIN PERFORM other_case(''test'');');
+    EXECUTE replace(pg_get_functiondef('put_version_3'::regproc), 'BEGIN', 'BEGIN PERFORM other_case(''test'');');
 END $$";
 
 /// Two catalogs with the same rows.
@@ -205,6 +205,10 @@ async fn agrees_with_the_state_machine() {
         for step in 0..400 {
             if step == 20 {
                 twins.raise_format().await;
+            }
+            // V1: the second half keeps what it removes.
+            if step == 200 {
+                twins.is_accepted(Command::StartKeeping(())).await;
             }
             let put = random_put(worlds.choose(random).unwrap(), random);
             let bucket = put.bucket;

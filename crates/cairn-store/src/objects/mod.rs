@@ -74,6 +74,7 @@ impl Store {
         let encryption = body.encryption();
         let attributes =
             VersionAttributes { etag: digests.etag, checksum: digests.checksum, metadata, tags, storage_class, lock };
+        let recording = self.record_write(author, bucket, &key).await?;
         let written = self.core.commit_body(author, stored, |catalog, session, content| {
             catalog.put_version(catalog::PutVersion {
                 event,
@@ -87,6 +88,7 @@ impl Store {
         });
         let began = Instant::now();
         let written = written.await;
+        recording.end(&written);
         self.core.replicator.clients().record(ClientOperation::Commit, began.elapsed());
         written.map_err(store_error)
     }
@@ -181,7 +183,10 @@ impl Store {
             REWIND => self.core.record_restore(author, self.history_name(request.bucket).await?, request.source.clone()).await,
             _ => Recording::default(),
         };
+        let key = request.key.clone();
+        let write = self.record_write(author, request.bucket, &key).await?;
         let written = self.commit_copy(author, from, request).await;
+        write.end(&written);
         recording.end(&written);
         written
     }
@@ -318,8 +323,14 @@ impl Store {
             condition: request.condition,
         };
         let mut retries = self.core.retry_budget();
+        let mut recording = Some(self.record_write(author, request.upload.bucket, &request.upload.key).await?);
         loop {
-            match self.core.change_by(author, |catalog| catalog.complete_upload(request.clone())).await {
+            let written = self.core.change_by(author, |catalog| catalog.complete_upload(request.clone())).await;
+            // A repeated completion does not tell whether the first one overwrote.
+            if let Some(first) = recording.take() {
+                first.end(&written);
+            }
+            match written {
                 // A completion is idempotent, so it is safe to retry.
                 Err(StoreError::OutcomeUnknown(_)) if retries.pause().await => {}
                 result => return result,
@@ -445,9 +456,10 @@ impl Store {
         mut targets: Vec<DeleteTarget>,
     ) -> StoreResult<Vec<StoreResult<Deleted>>> {
         let (_room, unmarked) = self.admit_markers(author, bucket, &mut targets).await?;
-        let at_once = self.core.catalog.limits().delete_count_max.max(1);
+        let mut at_once = self.core.catalog.limits().delete_count_max.max(1);
         let mut results = Vec::with_capacity(targets.len());
-        for targets in targets.chunks(at_once) {
+        while results.len() < targets.len() {
+            let targets = &targets[results.len()..targets.len().min(results.len() + at_once)];
             let request = catalog::DeleteVersions { bucket, targets: targets.to_vec() };
             let commit = async {
                 let deleted = self.core.change_by(author, |catalog| catalog.delete_versions(request.clone())).await?;
@@ -459,7 +471,11 @@ impl Store {
             let recording = self.record_deletions(author, bucket, targets).await?;
             let deleted = commit.await;
             recording.end_each(&deleted);
-            results.extend(deleted?);
+            match deleted {
+                // A commit writes the rows that it keeps, and is refused if they exceed one batch of the log.
+                Err(StoreError::Internal(_)) if targets.len() > 1 => at_once = targets.len() / 2,
+                deleted => results.extend(deleted?),
+            }
         }
         for position in unmarked {
             if results[position] == Err(StoreError::NoSuchKey) {
@@ -508,7 +524,8 @@ impl ObjectStore for Store {
 
     fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
-            let request = catalog::DeleteBucket { bucket, abort_uploads: true };
+            let period = self.period_after_deletion(author, bucket).await?;
+            let request = catalog::DeleteBucket { bucket, abort_uploads: true, period };
             self.change_bucket(author, bucket, Detail::Deleted, |catalog| catalog.delete_bucket(request)).await
         })
     }

@@ -1,4 +1,5 @@
-//! Deletes the contents of a bucket, except for what Object Lock retains (K3). The trash and the deletion of a tenant use it.
+//! Deletes the contents and the kept versions of a bucket, except for what Object Lock retains (K3). The trash and the deletion
+//! of a tenant use it.
 
 use std::time::Duration;
 
@@ -12,9 +13,11 @@ use cairn_replica::catalog_port::with_timeout;
 use cairn_types::BucketId;
 use cairn_types::records::{LockRefusal, VersionChange};
 
-use crate::api::Author;
+use crate::api::{Author, StoreResult};
 use crate::core::Core;
+use crate::error::store_error;
 use crate::history::{Detail, HistoryName};
+use crate::store::Store;
 
 /// The page size for uploads.
 const UPLOADS_AT_ONCE: u32 = 100;
@@ -64,7 +67,7 @@ impl Core {
     /// Deletes an empty bucket from the trash.
     pub(crate) async fn delete_purged(&self, author: &Author, bucket: BucketId) -> CatalogResult<()> {
         let recording = self.record_change(author, self.stored_name(bucket).await?, Detail::InTrash).await;
-        let request = DeleteBucket { bucket, abort_uploads: true };
+        let request = DeleteBucket { bucket, abort_uploads: true, period: Duration::ZERO };
         let deleted = with_timeout(self.config.catalog_deadline, self.catalog.commits().delete_bucket(request)).await;
         recording.end(&deleted);
         deleted
@@ -72,7 +75,7 @@ impl Core {
 
     /// Whether the catalog may have lost commits and awaits a review (P5). A lost commit may have cancelled the order to delete a
     /// bucket, so a purge checks this before each page.
-    pub(super) async fn awaits_review(&self) -> CatalogResult<bool> {
+    pub(crate) async fn awaits_review(&self) -> CatalogResult<bool> {
         let generations = with_timeout(self.config.catalog_deadline, self.catalog.generations()).await?;
         Ok(generations.has_unreviewed_loss() && holds(Rule::M7Review))
     }
@@ -83,27 +86,55 @@ impl Core {
     }
 }
 
+impl Store {
+    /// How long an empty bucket stays in the trash if it has kept versions (V1). If it gets no time there, they are released now.
+    pub(super) async fn period_after_deletion(&self, author: &Author, bucket: BucketId) -> StoreResult<Duration> {
+        // A job deletes only what an administrator has ordered it to delete for good.
+        let found = if author.is_job() { None } else { self.settings.bucket_by_id(&self.core, bucket).await? };
+        let period = found.map_or(Duration::ZERO, |found| self.undo_period(&found));
+        if period.is_zero() {
+            let usage = self.usage(bucket).await?;
+            if usage.kept.versions > 0 && !usage.has_versions() {
+                self.core.release_all_kept(bucket).await.map_err(store_error)?;
+            }
+        }
+        Ok(period)
+    }
+}
+
 impl Purge<'_> {
     async fn turn(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<Purged> {
         self.abort_uploads(bucket).await?;
-        let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
+        let mut limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
         let mut pages = 0;
         let mut has_retained = false;
         while !self.context.should_stop() {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit };
-            let page = with_timeout(self.deadline, self.catalog.list_versions(ListVersions { scope, after })).await?;
+            let request = ListVersions { scope, after: after.clone() };
+            let page = with_timeout(self.deadline, self.catalog.list_versions(request)).await?;
             if self.core.awaits_review().await? {
                 break;
             }
             let targets: Vec<DeleteTarget> = page.entries.into_iter().filter_map(|entry| self.target_of(entry)).collect();
-            after = targets.last().and_then(|last| Some(VersionPosition::Version(last.key.clone(), last.version_id?)));
+            let last = targets.last().and_then(|last| Some(VersionPosition::Version(last.key.clone(), last.version_id?)));
             let count = targets.len();
-            let mut locked = self.delete(bucket, targets).await?;
+            let mut locked = match self.delete(bucket, targets).await {
+                // A commit writes the rows that it keeps, and is refused if they exceed one batch of the log.
+                Err(CatalogError::Refused(_)) if limit > 1 => {
+                    limit /= 2;
+                    continue;
+                }
+                locked => locked?,
+            };
+            after = last;
             if self.lifts_locks {
                 let without_holds = self.lift_holds(bucket, locked).await?;
                 locked = self.delete(bucket, without_holds).await?;
             }
             has_retained |= !locked.is_empty();
+            while !self.context.should_stop() && !self.core.awaits_review().await? && self.core.release_some_kept(bucket).await? {
+                self.context.record_progress();
+            }
             // Pages of locked versions do not count, or their buckets could keep the job busy for ever.
             if locked.len() < count {
                 pages += 1;

@@ -278,7 +278,7 @@ impl Gateway {
                     .rewind(
                         &administrator(REWIND),
                         &bucket,
-                        cairn_store::RewindScope { to, prefix: "" },
+                        cairn_store::RewindScope { to, prefix: "", is_one_key: false },
                         restarts,
                         None,
                         world.now(),
@@ -308,7 +308,7 @@ impl Gateway {
     async fn report(&self, Name { tenant, bucket }: Name) -> Reported {
         let query = HistoryQuery {
             tenant,
-            bucket,
+            bucket: Some(bucket),
             selection: Selection::All,
             access_key_id: None,
             since: WallTime::default(),
