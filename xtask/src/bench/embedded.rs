@@ -2,7 +2,7 @@
 //!
 //! Each round starts the services on empty directories, which limits disk use.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 
@@ -13,9 +13,6 @@ use super::{Arguments, cases, fresh_scratch, machine};
 use crate::e2e::release::upgrade::PREVIOUS_BINARY;
 use crate::provision;
 use crate::steps::Context;
-
-/// The number of attempts to start a service, so that one port conflict does not end a long run.
-const STARTS_MAX: usize = 3;
 
 /// Installs the peers and measures all rounds.
 pub fn measure(context: &mut Context<'_>, arguments: &Arguments, peers: &[Peer]) -> anyhow::Result<Results> {
@@ -37,7 +34,7 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments, peers: &[Peer])
     for round in 0..arguments.rounds {
         let mut subjects = Vec::new();
         for peer in peers {
-            let service = start(context, *peer, &scratch.join(peer.name()), previous.as_deref())?;
+            let service = Service::start(context, *peer, &scratch.join(peer.name()), previous.as_deref())?;
             let subject = Subject::new(context, service, arguments)?;
             subject.endpoint.is_redundant(subject::WARM_UP_BYTES)?;
             subjects.push(subject);
@@ -54,15 +51,4 @@ pub fn previous_binary(arguments: &Arguments) -> anyhow::Result<PathBuf> {
     let path = arguments.previous.clone().or_else(|| std::env::var_os(PREVIOUS_BINARY).map(PathBuf::from));
     let path = path.with_context(|| format!("the peer `previous` needs a binary: pass --previous or set {PREVIOUS_BINARY}"))?;
     path.canonicalize().with_context(|| format!("cannot find the previous binary {}", path.display()))
-}
-
-fn start(context: &mut Context<'_>, peer: Peer, directory: &Path, previous: Option<&Path>) -> anyhow::Result<Service> {
-    for _ in 1..STARTS_MAX {
-        match Service::start(context, peer, directory, previous) {
-            // Another process may have taken the port in the meantime.
-            Err(error) => context.say(&format!("retrying: {error:#}"))?,
-            service => return service,
-        }
-    }
-    Service::start(context, peer, directory, previous)
 }

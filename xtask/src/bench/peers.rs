@@ -28,6 +28,8 @@ use crate::{clock, http, provision, wait};
 pub const ACCESS_KEY_ID: &str = "GK000000000000000000000001";
 pub const SECRET_ACCESS_KEY: &str = "00000000000000000000000000000000000000000000000000000000005ec2e7";
 
+/// The number of attempts to start a service, so that one port conflict does not end a long run.
+const STARTS_MAX: usize = 3;
 /// The timeout for a service to become ready.
 const READY_SECONDS_MAX: u64 = 60;
 /// The interval at which CPU time is sampled to detect idleness.
@@ -137,9 +139,17 @@ pub struct ResidentBytes {
 impl Service {
     /// Starts a service on an empty directory and waits until it is ready. `previous` is the binary of [`Peer::Previous`].
     pub fn start(context: &mut Context<'_>, peer: Peer, directory: &Path, previous: Option<&Path>) -> anyhow::Result<Self> {
-        e2e::fresh_directory(directory)?;
         let binary = if peer == Peer::Previous { previous } else { None };
-        Self::launch(context, peer, directory, &[], binary)
+        let mut attempts = 0;
+        loop {
+            e2e::fresh_directory(directory)?;
+            attempts += 1;
+            match Self::launch(context, peer, directory, &[], binary) {
+                // Another process may have taken a port in the meantime. The next attempt has other ports.
+                Err(error) if attempts < STARTS_MAX => context.say(&format!("retrying: {error:#}"))?,
+                service => return service,
+            }
+        }
     }
 
     /// Starts a service on existing data and waits until it is ready. `options` are additional arguments for Cairn.
@@ -208,7 +218,10 @@ impl Service {
 
     fn start_minio(&mut self, context: &mut Context<'_>, port: u16) -> anyhow::Result<()> {
         let mut command = Command::new(provision::MINIO.program(&context.workspace.tools()));
-        command.args(["server", "--address", &self.endpoint]).arg(self.directory.join("drive-{1...4}"));
+        // MinIO picks a port for its console even if the console is off.
+        let console = format!("127.0.0.1:{}", ports::port());
+        command.args(["server", "--address", &self.endpoint, "--console-address", &console]);
+        command.arg(self.directory.join("drive-{1...4}"));
         command.envs([("MINIO_ROOT_USER", ACCESS_KEY_ID), ("MINIO_ROOT_PASSWORD", SECRET_ACCESS_KEY)]);
         // Without `MINIO_CI_CD`, MinIO refuses directories on the root file system.
         command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CI_CD", "on")]);
