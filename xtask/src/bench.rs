@@ -78,17 +78,11 @@ pub struct Arguments {
     /// Also measure Garage. Set `CAIRN_BENCH_GARAGE` to a binary to measure another version.
     #[arg(long, conflicts_with_all = ["peers", "size", "compaction", "clusters"])]
     long: bool,
-    /// The duration of one measurement, in seconds. With --publish the default is 1.
-    #[arg(long, default_value_t = 2.0, default_value_if("publish", "true", "1"))]
+    /// The duration of one measurement, in seconds. In a comparison it is the length of each service's turn.
+    #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// The same for objects above 1 MiB, of which each connection finishes only a few per second.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0)]
-    large_seconds: f64,
-    /// The same for repeated GETs of such objects. Caches fill during those rounds, and they need no disk space.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
-    large_get_seconds: f64,
-    /// The number of rounds.
-    #[arg(long, default_value_t = 3)]
+    /// The number of rounds. With --publish or --balancer the default is 5.
+    #[arg(long, default_value_t = 3, default_value_if("publish", "true", "5"), default_value_if("balancer", "true", "5"))]
     rounds: usize,
     /// Send unsigned bodies (`UNSIGNED-PAYLOAD`), as clients do over HTTPS. By default bodies are signed, as over HTTP.
     #[arg(long)]

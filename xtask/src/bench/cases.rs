@@ -15,11 +15,11 @@ pub enum Kind {
     Put,
     /// A whole multipart upload, in parts of 5 MiB.
     Multipart,
-    /// The first `GetObject` of each object, after the service's files were evicted from the page cache.
+    /// One `GetObject` of each object, which is neither in the page cache nor in a gateway's memory.
     GetUncached,
     /// `GetObject` of a few objects, repeatedly.
     Get,
-    /// `GetObject` of random objects that were just written. No earlier read has filled a cache.
+    /// `GetObject` of random objects of a large set. Only the measured reads fill the caches.
     GetRecent,
     /// A page of 1,000 keys by `ListObjectsV2`.
     List,
@@ -48,7 +48,7 @@ impl Operation {
         sizes.into_iter().flat_map(|bytes| [Kind::Put, Kind::GetRecent].map(|kind| Self { kind, bytes })).collect()
     }
 
-    /// Whether it needs long rounds, because a connection finishes few such requests in a second.
+    /// Whether a connection finishes only a few such requests in a second.
     pub fn is_large(self) -> bool {
         self.bytes > MIB
     }

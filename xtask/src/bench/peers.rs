@@ -128,6 +128,8 @@ pub struct Service {
     /// The directories of the copies or shards.
     copies: Vec<PathBuf>,
     processes: Vec<Running>,
+    /// The binary that replaces the one under test.
+    binary: Option<PathBuf>,
 }
 
 /// The resident memory of a service.
@@ -178,6 +180,7 @@ impl Service {
             directory: directory.to_owned(),
             copies: names.iter().map(|name| directory.join(name)).collect(),
             processes: Vec::new(),
+            binary: binary.map(Path::to_owned),
         };
         match peer {
             Peer::Cairn | Peer::Previous | Peer::Variant(_) => service.start_cairn(context, port, options, binary),
@@ -403,6 +406,17 @@ impl Endpoint for Service {
 
     fn directory(&self) -> PathBuf {
         self.directory.clone()
+    }
+
+    /// Restarts Cairn. A clean stop ends with a checkpoint, so the next start replays no small objects into memory.
+    fn empty_memory(&mut self, context: &mut Context<'_>) -> anyhow::Result<()> {
+        if self.peer.is_current() || self.peer == Peer::Previous {
+            for process in &mut self.processes {
+                process.stop()?.context("Cairn did not stop in time")?;
+            }
+            *self = Self::launch(context, self.peer, &self.directory, &[], self.binary.as_deref())?;
+        }
+        Ok(())
     }
 }
 

@@ -32,6 +32,10 @@ pub trait Endpoint {
     fn settled_cpu(&self) -> anyhow::Result<Duration>;
     /// The directory that holds all of the service's data.
     fn directory(&self) -> PathBuf;
+    /// Drops what writes have left in Cairn's own memory. A clustered gateway caches only what it has read.
+    fn empty_memory(&mut self, _: &mut Context<'_>) -> anyhow::Result<()> {
+        Ok(())
+    }
 }
 
 /// A service with the benchmark's bucket.
@@ -55,12 +59,26 @@ pub fn run_round<E: Endpoint>(
     subjects.sort_by_key(|subject| subject.endpoint.peer());
     subjects.rotate_left(round % subjects.len());
     for case in cases {
+        let mut turns = Vec::new();
+        // All data is written first, so that the turns follow each other closely.
         for subject in subjects.iter_mut().filter(|subject| subject.endpoint.peer().runs(*case)) {
-            let measurement = subject.measure(context, *case, &round.to_string())?;
+            let turn = subject.prepare_turn(context, *case, &round.to_string())?;
+            turns.push((subject, turn));
+        }
+        for (subject, turn) in turns {
+            let measurement = subject.take_turn(context, turn)?;
             results.add(subject.endpoint.peer(), *case, measurement);
         }
     }
     Ok(())
+}
+
+/// A case whose data is in place.
+struct Turn {
+    case: Case,
+    prefix: String,
+    /// The load generator's arguments.
+    load: String,
 }
 
 /// One run of the load generator.
@@ -91,16 +109,34 @@ impl<'run, E: Endpoint> Subject<'run, E> {
 
     /// Measures a case. The cases of one size in the same `series` share their objects.
     pub fn measure(&mut self, context: &mut Context<'_>, case: Case, series: &str) -> anyhow::Result<Measurement> {
+        let turn = self.prepare_turn(context, case, series)?;
+        self.take_turn(context, turn)
+    }
+
+    /// Whether the objects are evicted and read again, because a few large ones are read before a turn ends.
+    fn repeats(&self, operation: Operation) -> bool {
+        operation.kind == Kind::GetUncached && operation.is_large() && (!E::HAS_CHUNK_CACHE || self.arguments.no_chunk_cache)
+    }
+
+    fn prepare_turn(&mut self, context: &mut Context<'_>, case: Case, series: &str) -> anyhow::Result<Turn> {
         let Case { operation: Operation { kind, bytes }, connections } = case;
-        let prefix = if kind == Kind::List { "list/".to_owned() } else { format!("read/{series}-{bytes}-{connections}/") };
+        // A lab keeps its data between rounds, so its large sets are written only once.
+        let prefix = if kind == Kind::List {
+            "list/".to_owned()
+        } else if kind == Kind::GetRecent || (E::HAS_CHUNK_CACHE && self.repeats(case.operation)) {
+            format!("read/{bytes}/")
+        } else {
+            format!("read/{series}-{bytes}-{connections}/")
+        };
         let hot = (32 * MIB / bytes).clamp(16, 256);
         let (command, objects) = match kind {
             Kind::Put => ("put", WRITTEN_BYTES_MAX / bytes),
             Kind::Multipart => ("multipart", WRITTEN_BYTES_MAX / bytes),
-            Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(64, 1000)),
+            Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(64, 4000)),
             Kind::Get => ("get", hot),
             // Every service gets the same number of objects, so a slow writer has no smaller set to cache.
-            Kind::GetRecent => ("get", (160 * MIB / bytes).min(250)),
+            Kind::GetRecent if bytes <= 4 * KIB => ("get", 4000),
+            Kind::GetRecent => ("get", (800 * MIB / bytes).min(2000)),
             Kind::List => ("list", self.arguments.objects),
             Kind::Mixed => ("mixed", hot),
         };
@@ -114,18 +150,21 @@ impl<'run, E: Endpoint> Subject<'run, E> {
                 self.prepare(context, &words(&format!("get-each {data} --connections 16")))?;
             }
         }
-        rustix::fs::sync();
-        let seconds = self.seconds_of(case.operation);
-        let load = format!("{command} {data} --connections {connections} --seconds {seconds}");
+        // Uncached GETs have no time limit, so that a slow service reads the same objects as a fast one.
+        let limit = if kind == Kind::GetUncached { String::new() } else { format!(" --seconds {}", self.arguments.seconds) };
+        Ok(Turn { case, prefix, load: format!("{command} {data} --connections {connections}{limit}") })
+    }
+
+    fn take_turn(&mut self, context: &mut Context<'_>, turn: Turn) -> anyhow::Result<Measurement> {
+        let Turn { case, prefix, load } = turn;
+        let kind = case.operation.kind;
         let mut load = words(&load);
         if self.endpoint.peer() == Peer::Variant(Variant::Anonymous) {
             load.push("--anonymous");
         }
-        // A few large objects are read long before the round ends, so they are evicted and read again.
-        let can_evict = !E::HAS_CHUNK_CACHE || self.arguments.no_chunk_cache;
-        let repeats = kind == Kind::GetUncached && case.operation.is_large() && can_evict;
+        let repeats = self.repeats(case.operation);
         let Pass { mut report, mut cpu } = self.pass(context, kind, &load)?;
-        while repeats && report["seconds"].as_f64().is_some_and(|elapsed| elapsed < seconds) {
+        while repeats && report["seconds"].as_f64().is_some_and(|elapsed| elapsed < self.arguments.seconds) {
             let next = self.pass(context, kind, &load)?;
             report = combined(&report, next.report);
             cpu += next.cpu;
@@ -138,21 +177,18 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         Ok(measurement)
     }
 
-    fn pass(&self, context: &mut Context<'_>, kind: Kind, load: &[&str]) -> anyhow::Result<Pass> {
+    fn pass(&mut self, context: &mut Context<'_>, kind: Kind, load: &[&str]) -> anyhow::Result<Pass> {
+        if kind == Kind::GetUncached {
+            self.endpoint.empty_memory(context)?;
+        }
+        // Only clean pages can be evicted.
+        rustix::fs::sync();
         if kind == Kind::GetUncached {
             page_cache::evict_all(&self.endpoint.directory())?;
         }
         let before = self.endpoint.settled_cpu()?;
         let report = self.load(context, load)?;
         Ok(Pass { report, cpu: self.endpoint.settled_cpu()?.saturating_sub(before) })
-    }
-
-    fn seconds_of(&self, operation: Operation) -> f64 {
-        match operation.kind {
-            _ if !operation.is_large() => self.arguments.seconds,
-            Kind::Get | Kind::GetRecent => self.arguments.large_get_seconds,
-            _ => self.arguments.large_seconds,
-        }
     }
 
     /// Writes the objects that a prefix still needs.
