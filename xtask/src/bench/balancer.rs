@@ -1,4 +1,4 @@
-//! `cargo xtask bench --clusters --balancer`: what a stock client gets from the labs as `cargo xtask lab up` starts them.
+//! `cargo xtask bench --clusters --balancer`: what a stock client gets from labs with 5 ms between their datacentres.
 //!
 //! minio-go connects to the load balancer, so its requests spread over three gateways and their caches. Cairn runs on SeaweedFS
 //! 4.18. It is compared with stock SeaweedFS 4.18 and 4.48, whose filers keep their metadata in a local LevelDB.
@@ -57,7 +57,7 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
     let mut results = Results::new(machine, LABS.map(|(peer, ..)| peer).to_vec());
     let mut subjects = Vec::new();
     for ((peer, _, weed), name) in LABS.into_iter().zip(&names) {
-        let shape = clusters::default_shape(peer, arguments);
+        let shape = clusters::shape(peer, arguments);
         let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
         Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
         subjects.push(Subject::new(context, Balancer { peer, lab: name.clone() }, arguments)?);

@@ -1,5 +1,5 @@
 //! `cargo xtask bench --clusters`: compares two three-datacentre labs, which take turns under load. One runs Cairn on three
-//! SeaweedFS clusters and PostgreSQL. The other runs SeaweedFS's own S3 gateways with replication 200 and filers on PostgreSQL.
+//! SeaweedFS clusters and PostgreSQL. The other runs SeaweedFS's own S3 gateways with replication 200 and filers on LevelDB.
 //!
 //! CPU time covers all processes in the datacentres, including their idle use: gateways, SeaweedFS, PostgreSQL, Patroni and etcd.
 
@@ -17,11 +17,10 @@ use super::report::Results;
 use super::round_trips::RoundTrips;
 use super::subject::{self, Endpoint, Subject};
 use super::{Arguments, cases, conclude, fresh_scratch, load_generator, machine, targets};
-use crate::lab::component::{self, Home};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, Zone, ports};
-use crate::lab::stack::{self, Programs, Shape, Stack, gateway, patroni, seaweedfs};
+use crate::lab::stack::{self, Programs, Shape, Stack, gateway};
 use crate::lab::{database, namespaces};
 use crate::provision::{SEAWEEDFS_LARGE_DISK, SEAWEEDFS_RECENT, Tool};
 use crate::steps::Context;
@@ -70,20 +69,7 @@ impl Labs {
         let name = self.names.get(self.started).context("the benchmark has named too few labs")?;
         self.started += 1;
         let programs = Programs { weed: self.weed.program(&context.workspace.tools()), ..Programs::of(context) };
-        let mut say = |line: &str| println!("{line}");
-        let logs = context.workspace.logs().join("bench-lab");
-        let lab = Lab::up(name, Shape { gateways_later: true, ..shape }, &programs, &logs, &mut say)?;
-        if lab.shape().stack == Stack::SeaweedFs {
-            // The filer connects to one PostgreSQL server and does not follow a failover.
-            let primary = database::primary(name)?;
-            for zone in Zone::ALL {
-                let directory = component::directory(name, Home::Zone(zone), seaweedfs::FILER);
-                std::fs::write(directory.join("filer.toml"), filer_configuration(primary))
-                    .context("the filer's configuration")?;
-            }
-        }
-        lab.start_gateways(&mut say)?;
-        Ok(lab)
+        Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))
     }
 
     /// Removes the labs, and returns a table with the description of its run.
@@ -116,10 +102,11 @@ pub fn measure<T>(
     let mut labs = Labs::new(context, &["benchcairn", "benchstock"], arguments)?;
     let mut results = Results::new(labs.machine.clone(), vec![Peer::Cairn, Peer::SeaweedFs]);
     let mut subjects = Vec::new();
-    for peer in [Peer::Cairn, Peer::SeaweedFs] {
-        let lab = labs.bring_up(context, shape(peer, arguments))?;
-        // Two of three datacentres have no primary, and they are the slower ones.
-        let zone = database::primary(lab.name())?.others().next().context("the lab has one datacentre")?;
+    let cairn = labs.bring_up(context, shape(Peer::Cairn, arguments))?;
+    let stock = labs.bring_up(context, shape(Peer::SeaweedFs, arguments))?;
+    // Two of three datacentres have no primary, and they are the slower ones.
+    let zone = database::primary(cairn.name())?.others().next().context("the lab has one datacentre")?;
+    for (peer, lab) in [(Peer::Cairn, cairn), (Peer::SeaweedFs, stock)] {
         subjects.push(Subject::new(context, Gateway { peer, lab, zone, client: zone }, arguments)?);
     }
     for round in 0..arguments.rounds {
@@ -132,19 +119,14 @@ pub fn measure<T>(
     Ok((results, more))
 }
 
-/// The lab of either system.
+/// The lab of either system. The options change only Cairn's gateways.
 pub fn shape(peer: Peer, arguments: &Arguments) -> Shape {
-    let skip_index_sync = arguments.recent_seaweedfs;
-    Shape { round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..default_shape(peer, arguments) }
-}
-
-/// Either system's lab of `cargo xtask lab up`. The options change only Cairn's gateways.
-pub fn default_shape(peer: Peer, arguments: &Arguments) -> Shape {
-    match peer {
+    let shape = match peer {
         Peer::Cairn if arguments.no_chunk_cache => without_chunk_cache(),
         Peer::Cairn => Shape::default(),
         _ => Shape { stack: Stack::SeaweedFs, ..Shape::default() },
-    }
+    };
+    Shape { round_trip_ms: ROUND_TRIP_MS, skip_index_sync: arguments.recent_seaweedfs, ..shape }
 }
 
 /// A lab in which every read reaches the zones.
@@ -163,47 +145,6 @@ pub fn erasure_code(context: &Context<'_>, lab: &Lab, class: &str, bytes: u64) -
         Ok(())
     })
     .map(drop)
-}
-
-/// The settings from `weed scaffold -config=filer`.
-fn filer_configuration(primary: Zone) -> String {
-    format!(
-        r#"[postgres2]
-enabled = true
-createTable = """
-  CREATE TABLE IF NOT EXISTS "%s" (
-    dirhash   BIGINT,
-    name      VARCHAR(65535),
-    directory VARCHAR(65535),
-    meta      bytea,
-    PRIMARY KEY (dirhash, name)
-  );
-"""
-hostname = "{}"
-port = {}
-username = "{}"
-password = "{}"
-database = "{}"
-schema = ""
-sslmode = "disable"
-connection_max_idle = 50
-connection_max_open = 50
-connection_max_lifetime_seconds = 300
-enableUpsert = true
-upsertQuery = """
-  INSERT INTO "%[1]s" (dirhash, name, directory, meta)
-    VALUES($1, $2, $3, $4)
-    ON CONFLICT (dirhash, name) DO UPDATE SET
-      directory=EXCLUDED.directory,
-      meta=EXCLUDED.meta
-"""
-"#,
-        primary.address(),
-        ports::POSTGRESQL,
-        patroni::USER,
-        patroni::PASSWORD,
-        patroni::USER,
-    )
 }
 
 impl Endpoint for Gateway {
