@@ -121,8 +121,8 @@ pub struct Arguments {
     /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction"])]
     clusters: bool,
-    /// Send the requests with minio-go through the load balancer, and compare with SeaweedFS 4.18 and 4.48. It measures put and
-    /// get at 4k, 256k, 1m and 10m. The client reads at random what it has just written.
+    /// Send the requests with minio-go through the load balancer, and compare with SeaweedFS 4.18 and 4.48. The names for --only
+    /// are put and get at 4k, 256k and 10m, range and list.
     #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["recent_seaweedfs", "unsigned"])]
     balancer: bool,
     /// Run DuckDB, the AWS CLI, restic and reads of ranges through the load balancer. The names for --only are ranges,
@@ -163,6 +163,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     // Mistakes in the options are reported before the build.
     if arguments.workloads {
         workloads::select(&arguments.only)?;
+    } else if arguments.balancer {
+        cases::select_for_balancer(&arguments.only, &arguments.connections)?;
     } else if arguments.write_scaling {
         write_scaling::select(&arguments.only)?;
     } else if let Some(objects) = arguments.backup {

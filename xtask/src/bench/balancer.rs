@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use super::peers::Peer;
 use super::report::{Figure, Results, shown};
 use super::subject::{self, Endpoint, Subject};
-use super::{Arguments, cases, clusters, conclude, fresh_scratch, machine, targets};
+use super::{Arguments, cases, clusters, conclude, fresh_scratch, load_generator, machine, targets};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, ports};
@@ -29,10 +29,12 @@ const LABS: [(Peer, &str, &Tool); 3] = [
     (Peer::SeaweedFs, "balancerstock", &SEAWEEDFS_LARGE_DISK),
 ];
 
+const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Place::Client.address(), ports::S3);
+
 /// The load balancer of a lab.
 struct Balancer {
     peer: Peer,
-    lab: Name,
+    lab: Lab,
 }
 
 /// Runs the benchmark.
@@ -59,8 +61,8 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
     for ((peer, _, weed), name) in LABS.into_iter().zip(&names) {
         let shape = clusters::shape(peer, arguments);
         let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
-        Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
-        subjects.push(Subject::new(context, Balancer { peer, lab: name.clone() }, arguments)?);
+        let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
+        subjects.push(Subject::new(context, Balancer { peer, lab }, arguments)?);
     }
     for round in 0..arguments.rounds {
         subject::run_round(context, &mut subjects, &cases, round, &mut results)?;
@@ -78,13 +80,18 @@ fn table(results: &Results, out: &mut String) {
         "| Operation | Connections | Cairn, requests/s | SeaweedFS 4.18 | SeaweedFS 4.48 | Rate over the faster | p99 | CPU |\n",
     );
     out.push_str("|---|--:|--:|--:|--:|--:|--:|--:|\n");
+    let mut leads: Vec<f64> = Vec::new();
     for case in results.cases() {
         let lead = |peer: &Peer| results.ratio(case, rate, *peer).unwrap_or(f64::MAX);
         let faster = results.others().min_by(|one, other| lead(one).total_cmp(&lead(other)));
+        leads.extend(faster.as_ref().map(lead));
         let rates = LABS.map(|(peer, ..)| shown(results.median(case, peer, rate))).join(" | ");
         let [rate, p99, cpu] = figures.map(|figure| shown(faster.and_then(|peer| results.ratio(case, figure, peer))));
         let _ = writeln!(out, "| {} | {} | {rates} | **{rate}** | {p99} | {cpu} |", case.operation.title(), case.connections);
     }
+    let count = f64::from(leads.len() as u32);
+    let mean = leads.iter().product::<f64>().powf(count.recip());
+    let _ = writeln!(out, "| Geometric mean | | | | | **{}** | | |", shown(Some(mean)));
 }
 
 impl Endpoint for Balancer {
@@ -95,16 +102,24 @@ impl Endpoint for Balancer {
     }
 
     fn load_command(&self, context: &Context<'_>) -> Command {
-        let address = SocketAddrV4::new(Place::Client.address(), ports::S3);
-        clusters::load_command(&self.lab, Place::Client, &MINIO_GO_LOAD.program(&context.workspace.tools()), address)
+        clusters::load_command(self.lab.name(), Place::Client, &MINIO_GO_LOAD.program(&context.workspace.tools()), ADDRESS)
+    }
+
+    /// The program that wraps minio-go cannot list.
+    fn list_command(&self, context: &Context<'_>) -> Command {
+        clusters::load_command(self.lab.name(), Place::Client, &load_generator(context), ADDRESS)
     }
 
     fn directory(&self) -> PathBuf {
-        self.lab.directory()
+        self.lab.name().directory()
     }
 
     fn settled_cpu(&self) -> anyhow::Result<Duration> {
-        clusters::settled_cpu(&self.lab)
+        clusters::settled_cpu(self.lab.name())
+    }
+
+    fn gateway_cpu(&self) -> anyhow::Result<Duration> {
+        clusters::gateway_cpu(&self.lab)
     }
 }
 
@@ -121,11 +136,15 @@ mod tests {
         for (case, rates) in cases.into_iter().zip([[300, 200, 100], [300, 100, 600]]) {
             for ((peer, ..), requests) in LABS.into_iter().zip(rates) {
                 let report = serde_json::json!({"requests": requests, "seconds": 1});
-                results.add(peer, case, Measurement::read(&report, Duration::ZERO).unwrap());
+                let mut measurement = Measurement::read(&report, Duration::ZERO).unwrap();
+                measurement.gateway_cpu_ms = 1.5;
+                results.add(peer, case, measurement);
             }
         }
         let text = results.markdown_with(table);
         assert!(text.contains("| PUT 4 KiB | 16 | 300 | 200 | 100 | **1.50** |"), "{text}");
         assert!(text.contains("| GET 4 KiB | 16 | 300 | 100 | 600 | **0.50** |"), "{text}");
+        assert!(text.contains("| Geometric mean | | | | | **0.87** |"), "{text}");
+        assert!(text.contains("| GET 4 KiB | 16 | SeaweedFS 4.18 | 100 | 1.50 |"), "{text}");
     }
 }

@@ -21,6 +21,8 @@ pub enum Kind {
     Get,
     /// `GetObject` of random objects of a large set. Only the measured reads fill the caches.
     GetRecent,
+    /// `GetObject` of a random range of the objects of 10 MiB that [`Kind::GetRecent`] reads.
+    Range,
     /// A page of 1,000 keys by `ListObjectsV2`.
     List,
     /// GET, HEAD, PUT and DELETE.
@@ -44,8 +46,8 @@ impl Operation {
     }
 
     fn through_balancer() -> Vec<Self> {
-        let sizes = [4 * KIB, 256 * KIB, MIB, 10 * MIB];
-        sizes.into_iter().flat_map(|bytes| [Kind::Put, Kind::GetRecent].map(|kind| Self { kind, bytes })).collect()
+        let sized = [4 * KIB, 256 * KIB, 10 * MIB].into_iter().flat_map(|bytes| [(Kind::Put, bytes), (Kind::GetRecent, bytes)]);
+        sized.chain([(Kind::Range, 64 * KIB), (Kind::List, 4 * KIB)]).map(|(kind, bytes)| Self { kind, bytes }).collect()
     }
 
     /// Whether a connection finishes only a few such requests in a second.
@@ -64,6 +66,7 @@ impl Operation {
             Kind::Multipart => "multipart".to_owned(),
             Kind::GetUncached => format!("uncached-{size}"),
             Kind::Get | Kind::GetRecent => format!("get-{size}"),
+            Kind::Range => format!("range-{size}"),
             Kind::List => "list".to_owned(),
             Kind::Mixed => "mixed".to_owned(),
         }
@@ -84,6 +87,7 @@ impl Operation {
             Kind::GetUncached => format!("GET {size}, uncached"),
             Kind::Get => format!("GET {size}, hot"),
             Kind::GetRecent => format!("GET {size}"),
+            Kind::Range => format!("Range of {size}"),
             Kind::List => "LIST 1,000 keys".to_owned(),
             Kind::Mixed => format!("Mixed {size}"),
         }
@@ -108,9 +112,13 @@ pub fn select(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case
     select_from(Operation::all(), only, connections)
 }
 
-/// Like [`select`], for the benchmark through the load balancer. Each GET directly follows the PUT of its size.
+/// Like [`select`], for the benchmark through the load balancer. Large objects get half of the connections.
 pub fn select_for_balancer(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
-    select_from(Operation::through_balancer(), only, connections)
+    let mut cases = select_from(Operation::through_balancer(), only, connections)?;
+    for case in cases.iter_mut().filter(|case| case.operation.is_large()) {
+        case.connections = case.connections.div_ceil(2);
+    }
+    Ok(cases)
 }
 
 /// The items that `only` names, or all of them if it is empty.

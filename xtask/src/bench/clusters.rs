@@ -3,6 +3,7 @@
 //!
 //! CPU time covers all processes in the datacentres, including their idle use: gateways, SeaweedFS, PostgreSQL, Patroni and etcd.
 
+use std::fmt::Display;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -20,7 +21,7 @@ use super::{Arguments, cases, conclude, fresh_scratch, load_generator, machine, 
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, Zone, ports};
-use crate::lab::stack::{self, Programs, Shape, Stack, gateway};
+use crate::lab::stack::{self, Programs, Shape, Stack, gateway, seaweedfs};
 use crate::lab::{database, namespaces};
 use crate::provision::{SEAWEEDFS_LARGE_DISK, SEAWEEDFS_RECENT, Tool};
 use crate::steps::Context;
@@ -166,6 +167,10 @@ impl Endpoint for Gateway {
     fn settled_cpu(&self) -> anyhow::Result<Duration> {
         settled_cpu(self.lab.name())
     }
+
+    fn gateway_cpu(&self) -> anyhow::Result<Duration> {
+        gateway_cpu(&self.lab)
+    }
 }
 
 /// A load generator that runs in one of a lab's networks.
@@ -199,15 +204,27 @@ pub fn settled_cpu(lab: &Name) -> anyhow::Result<Duration> {
 pub fn cpu_of(lab: &Name, zone: Zone, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<Duration> {
     let processes = namespaces::processes(&lab.namespace(Place::Zone(zone)))?;
     ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
-    let mut ticks = 0;
-    for process in processes {
-        // A process that has just exited is counted with its parent.
-        let read = |file: &str| std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default();
-        if is_wanted(read("comm").trim()) {
-            ticks += cpu_ticks_with_children(&read("stat")).unwrap_or_default();
-        }
-    }
-    Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
+    Ok(processes.into_iter().filter(|process| is_wanted(read_of(process, "comm").trim())).map(cpu_of_process).sum())
+}
+
+/// The CPU time of a lab's three S3 gateways. SeaweedFS's filers are not among them, just as PostgreSQL is not.
+pub fn gateway_cpu(lab: &Lab) -> anyhow::Result<Duration> {
+    let name = if lab.shape().stack == Stack::Cairn { gateway::NAME } else { seaweedfs::S3 };
+    let of_zone = |zone: Zone| {
+        let process = lab.component(zone, name).and_then(|component| component.process_id(lab.name()));
+        process.map(cpu_of_process).with_context(|| format!("{name} is down in {}", zone.name()))
+    };
+    Zone::ALL.into_iter().map(of_zone).sum()
+}
+
+/// A process that has just exited is counted with its parent.
+fn cpu_of_process(process: impl Display) -> Duration {
+    let ticks = cpu_ticks_with_children(&read_of(process, "stat")).unwrap_or_default();
+    Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
+}
+
+fn read_of(process: impl Display, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default()
 }
 
 /// The user and system time of a process and its exited children, in clock ticks.

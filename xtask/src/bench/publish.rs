@@ -27,8 +27,6 @@ const CHART: &str = "docs/reference/performance.svg";
 const OPERATIONS: &str = "put-4k,put-1m,put-10m,multipart,uncached-4k,uncached-1m,uncached-10m,get-4k,get-10m,list,mixed";
 /// In clustered mode, this one needs gateways without a chunk cache, because a round reads its objects several times.
 const LARGE_UNCACHED: &str = "uncached-10m";
-/// The operations that are measured through the load balancer.
-const BALANCED: &str = "put-4k,get-4k,put-10m,get-10m";
 /// A workload runs for only a few seconds, and most of its time is the client's own. Its median therefore needs more rounds.
 const WORKLOAD_ROUNDS_MIN: usize = 7;
 
@@ -56,7 +54,7 @@ pub fn run(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<E
         large_get_seconds: arguments.seconds,
         embedded,
         clustered,
-        balancer: Table::of(&balancer::measure(context, &with(BALANCED, false))?)?,
+        balancer: Table::of(&balancer::measure(context, arguments)?)?,
         workloads: workloads::measure(
             context,
             &Arguments { rounds: arguments.rounds.max(WORKLOAD_ROUNDS_MIN), ..arguments.clone() },

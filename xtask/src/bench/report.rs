@@ -21,6 +21,8 @@ pub struct Measurement {
     pub p99_ms: f64,
     /// The service's CPU time per request.
     pub cpu_ms: f64,
+    /// The S3 gateways' part of it, in a lab.
+    pub gateway_cpu_ms: f64,
     /// The load generator's CPU time per request.
     load_cpu_ms: f64,
     pub failed: u64,
@@ -39,6 +41,7 @@ impl Measurement {
             p50_ms: number("p50_us") / 1e3,
             p99_ms: number("p99_us") / 1e3,
             cpu_ms: cpu.as_secs_f64() * 1e3 / requests,
+            gateway_cpu_ms: 0.0,
             load_cpu_ms: number("own_cpu_seconds") * 1e3 / requests,
             failed: output["failed"].as_u64().unwrap_or(0),
         })
@@ -62,13 +65,14 @@ impl Measurement {
 /// Selects one figure of a measurement.
 pub type Figure = fn(&Measurement) -> f64;
 
-const FIGURES: [(&str, Figure); 6] = [
+const FIGURES: [(&str, Figure); 7] = [
     ("requests_per_second", |measured| measured.requests_per_second),
     ("megabytes_per_second", |measured| measured.megabytes_per_second),
     ("p50_ms", |measured| measured.p50_ms),
     ("p99_ms", |measured| measured.p99_ms),
     ("cpu_ms_per_request", |measured| measured.cpu_ms),
     ("load_cpu_ms_per_request", |measured| measured.load_cpu_ms),
+    ("gateway_cpu_ms_per_request", |measured| measured.gateway_cpu_ms),
 ];
 
 /// All measurements.
@@ -146,6 +150,9 @@ impl Results {
         let rounds = self.rounds.values().flat_map(BTreeMap::values).map(Vec::len).max().unwrap_or(0);
         let mut out = format!("Medians of {rounds} rounds. {}.\n\n", self.machine);
         table(self, &mut out);
+        if self.rounds.values().flat_map(BTreeMap::values).flatten().any(|measured| measured.gateway_cpu_ms > 0.0) {
+            self.turns(&mut out);
+        }
         for peer in &self.peers {
             let failed = self.failed(*peer);
             if failed > 0 {
@@ -155,9 +162,23 @@ impl Results {
         out
     }
 
+    /// The rate of every turn in a lab, and the median CPU time of its gateways.
+    fn turns(&self, out: &mut String) {
+        out.push_str("\n| Operation | Connections | System | Requests/s in each round | Gateway CPU ms per request |\n");
+        out.push_str("|---|--:|---|--:|--:|\n");
+        for case in self.cases() {
+            let title = case.operation.title();
+            for &peer in &self.peers {
+                let rates: Vec<_> = self.rounds(case, peer).iter().map(|turn| shown(Some(turn.requests_per_second))).collect();
+                let cpu = shown(self.median(case, peer, |turn| turn.gateway_cpu_ms));
+                let _ = writeln!(out, "| {title} | {} | {} | {} | {cpu} |", case.connections, peer.title(), rates.join(", "));
+            }
+        }
+    }
+
     /// The first peer's figures, and the ratios to the others.
     fn table(&self, out: &mut String) {
-        let [rate, _, p50, p99, cpu, _] = FIGURES.map(|(_, figure)| figure);
+        let [rate, _, p50, p99, cpu, ..] = FIGURES.map(|(_, figure)| figure);
         let mut head = ["Operation", "Connections", "Requests/s", "p50 ms", "p99 ms", "CPU ms"].map(str::to_owned).to_vec();
         for peer in self.others() {
             let relation = if peer.is_current() { "with" } else { "over" };
@@ -175,7 +196,7 @@ impl Results {
         }
     }
 
-    /// The medians and ratios of all cases.
+    /// The medians, the ratios and every round's rate, for all cases.
     pub fn json(&self) -> Value {
         let cases: Vec<Value> = self
             .rounds
@@ -195,7 +216,10 @@ impl Results {
                         .collect::<Value>()
                 };
                 let ratios: Value = self.others().map(|peer| (peer.name().to_owned(), ratios_to(peer))).collect();
-                json!({"case": case.to_string(), "medians": peers, "ratios": ratios})
+                let rates_of =
+                    |peer: Peer| self.rounds(case, peer).iter().map(|turn| turn.requests_per_second).collect::<Value>();
+                let rates: Value = self.peers.iter().map(|&peer| (peer.name().to_owned(), rates_of(peer))).collect();
+                json!({"case": case.to_string(), "medians": peers, "ratios": ratios, "rates": rates})
             })
             .collect();
         let failed: Value = self.peers.iter().map(|&peer| (peer.name().to_owned(), json!(self.failed(peer)))).collect();

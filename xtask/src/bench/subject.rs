@@ -28,6 +28,14 @@ pub trait Endpoint {
     fn peer(&self) -> Peer;
     /// The load generator, with the service's address and credentials.
     fn load_command(&self, context: &Context<'_>) -> Command;
+    /// The same for listings.
+    fn list_command(&self, context: &Context<'_>) -> Command {
+        self.load_command(context)
+    }
+    /// The CPU time of the S3 gateways alone, which only a lab tells apart.
+    fn gateway_cpu(&self) -> anyhow::Result<Duration> {
+        Ok(Duration::ZERO)
+    }
     /// Waits for deferred work, and returns the total CPU time of the service's processes.
     fn settled_cpu(&self) -> anyhow::Result<Duration>;
     /// The directory that holds all of the service's data.
@@ -86,6 +94,8 @@ struct Pass {
     report: Value,
     /// The CPU time that the service used meanwhile.
     cpu: Duration,
+    /// The gateways' part of it.
+    gateway_cpu: Duration,
 }
 
 impl<'run, E: Endpoint> Subject<'run, E> {
@@ -120,23 +130,26 @@ impl<'run, E: Endpoint> Subject<'run, E> {
 
     fn prepare_turn(&mut self, context: &mut Context<'_>, case: Case, series: &str) -> anyhow::Result<Turn> {
         let Case { operation: Operation { kind, bytes }, connections } = case;
+        let range = format!("get --range-bytes {bytes}");
+        let bytes = if kind == Kind::Range { 10 * MIB } else { bytes };
         // A lab keeps its data between rounds, so its large sets are written only once.
         let prefix = if kind == Kind::List {
             "list/".to_owned()
-        } else if kind == Kind::GetRecent || (E::HAS_CHUNK_CACHE && self.repeats(case.operation)) {
+        } else if matches!(kind, Kind::GetRecent | Kind::Range) || (E::HAS_CHUNK_CACHE && self.repeats(case.operation)) {
             format!("read/{bytes}/")
         } else {
             format!("read/{series}-{bytes}-{connections}/")
         };
         let hot = (32 * MIB / bytes).clamp(16, 256);
+        // Every service gets the same number of objects, so a slow writer has no smaller set to cache.
+        let many = if bytes <= 4 * KIB { 4000 } else { (800 * MIB / bytes).min(2000) };
         let (command, objects) = match kind {
             Kind::Put => ("put", WRITTEN_BYTES_MAX / bytes),
             Kind::Multipart => ("multipart", WRITTEN_BYTES_MAX / bytes),
             Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(64, 4000)),
             Kind::Get => ("get", hot),
-            // Every service gets the same number of objects, so a slow writer has no smaller set to cache.
-            Kind::GetRecent if bytes <= 4 * KIB => ("get", 4000),
-            Kind::GetRecent => ("get", (800 * MIB / bytes).min(2000)),
+            Kind::GetRecent => ("get", many),
+            Kind::Range => (range.as_str(), many),
             Kind::List => ("list", self.arguments.objects),
             Kind::Mixed => ("mixed", hot),
         };
@@ -163,13 +176,15 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             load.push("--anonymous");
         }
         let repeats = self.repeats(case.operation);
-        let Pass { mut report, mut cpu } = self.pass(context, kind, &load)?;
+        let Pass { mut report, mut cpu, mut gateway_cpu } = self.pass(context, kind, &load)?;
         while repeats && report["seconds"].as_f64().is_some_and(|elapsed| elapsed < self.arguments.seconds) {
             let next = self.pass(context, kind, &load)?;
             report = combined(&report, next.report);
             cpu += next.cpu;
+            gateway_cpu += next.gateway_cpu;
         }
-        let measurement = Measurement::read(&report, cpu)?;
+        let mut measurement = Measurement::read(&report, cpu)?;
+        measurement.gateway_cpu_ms = Measurement::read(&report, gateway_cpu)?.cpu_ms;
         if kind == Kind::Put && report["failed"] == 0 {
             self.objects.insert(prefix, report["requests"].as_u64().unwrap_or_default());
         }
@@ -187,8 +202,10 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             page_cache::evict_all(&self.endpoint.directory())?;
         }
         let before = self.endpoint.settled_cpu()?;
+        let gateways_before = self.endpoint.gateway_cpu()?;
         let report = self.load(context, load)?;
-        Ok(Pass { report, cpu: self.endpoint.settled_cpu()?.saturating_sub(before) })
+        let cpu = self.endpoint.settled_cpu()?.saturating_sub(before);
+        Ok(Pass { report, cpu, gateway_cpu: self.endpoint.gateway_cpu()?.saturating_sub(gateways_before) })
     }
 
     /// Writes the objects that a prefix still needs.
@@ -212,7 +229,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
     }
 
     fn load(&self, context: &mut Context<'_>, load: &[&str]) -> anyhow::Result<Value> {
-        let mut command = self.endpoint.load_command(context);
+        let is_listing = load.first() == Some(&"list");
+        let mut command = if is_listing { self.endpoint.list_command(context) } else { self.endpoint.load_command(context) };
         let bucket: &[&str] = if load.contains(&"--bucket") { &[] } else { &["--bucket", "bench"] };
         command.args(load).args(bucket);
         if self.arguments.unsigned {
