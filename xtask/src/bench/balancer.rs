@@ -17,8 +17,8 @@ use super::subject::{self, Endpoint, Subject};
 use super::{Arguments, cases, clusters, conclude, fresh_scratch, load_generator, machine, targets};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
-use crate::lab::plan::{Name, Place, ports};
-use crate::lab::stack::Programs;
+use crate::lab::plan::{Name, Place, Zone, ports};
+use crate::lab::stack::{Programs, seaweedfs};
 use crate::provision::{MINIO_GO_LOAD, SEAWEEDFS, SEAWEEDFS_LARGE_DISK, Tool};
 use crate::steps::Context;
 
@@ -62,6 +62,9 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
         let shape = clusters::shape(peer, arguments);
         let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
         let lab = Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
+        if peer == Peer::SeaweedFs && !arguments.no_chunk_cache {
+            enable_chunk_cache(&lab)?;
+        }
         subjects.push(Subject::new(context, Balancer { peer, lab }, arguments)?);
     }
     for round in 0..arguments.rounds {
@@ -70,6 +73,18 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
     remove_labs()?;
     drop(guard);
     Ok(results)
+}
+
+/// Restarts the gateways of SeaweedFS 4.48 with a cache that holds the largest set of objects. Version 4.18 has no such option.
+fn enable_chunk_cache(lab: &Lab) -> anyhow::Result<()> {
+    for zone in Zone::ALL {
+        let mut gateway = lab.component(zone, seaweedfs::S3).context("the lab has no S3 gateway")?.clone();
+        gateway.command.push("-cacheCapacityMB=1024".to_owned());
+        lab.kill(zone, Some(seaweedfs::S3))?;
+        gateway.start(lab.name())?;
+    }
+    // Everything runs, so this only waits until the gateways and the load balancer are ready.
+    lab.start_gateways(&mut |line| println!("{line}"))
 }
 
 /// Each service's rate, and Cairn's ratios to the version of SeaweedFS that it leads by less.
