@@ -78,17 +78,11 @@ pub struct Arguments {
     /// Also measure Garage. Set `CAIRN_BENCH_GARAGE` to a binary to measure another version.
     #[arg(long, conflicts_with_all = ["peers", "size", "compaction", "clusters"])]
     long: bool,
-    /// The duration of one measurement, in seconds. With --publish the default is 1.
-    #[arg(long, default_value_t = 2.0, default_value_if("publish", "true", "1"))]
+    /// The duration of one measurement, in seconds. In a comparison it is the length of each service's turn.
+    #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// The same for objects above 1 MiB, of which each connection finishes only a few per second.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0)]
-    large_seconds: f64,
-    /// The same for repeated GETs of such objects. Caches fill during those rounds, and they need no disk space.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
-    large_get_seconds: f64,
-    /// The number of rounds.
-    #[arg(long, default_value_t = 3)]
+    /// The number of rounds. With --publish or --balancer the default is 5.
+    #[arg(long, default_value_t = 3, default_value_if("publish", "true", "5"), default_value_if("balancer", "true", "5"))]
     rounds: usize,
     /// Send unsigned bodies (`UNSIGNED-PAYLOAD`), as clients do over HTTPS. By default bodies are signed, as over HTTP.
     #[arg(long)]
@@ -127,8 +121,8 @@ pub struct Arguments {
     /// Measure clustered mode in the three-datacentre lab, against SeaweedFS's own S3 gateways. Needs root.
     #[arg(long, conflicts_with_all = ["size", "compaction"])]
     clusters: bool,
-    /// Send the requests with minio-go through the load balancer, and compare with SeaweedFS 4.18 and 4.48. It measures put and
-    /// get at 4k, 256k, 1m and 10m. The client reads at random what it has just written.
+    /// Send the requests with minio-go through the load balancer, and compare with SeaweedFS 4.18 and 4.48. The names for --only
+    /// are put and get at 4k, 256k and 10m, range and list.
     #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["recent_seaweedfs", "unsigned"])]
     balancer: bool,
     /// Run DuckDB, the AWS CLI, restic and reads of ranges through the load balancer. The names for --only are ranges,
@@ -169,6 +163,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     // Mistakes in the options are reported before the build.
     if arguments.workloads {
         workloads::select(&arguments.only)?;
+    } else if arguments.balancer {
+        cases::select_for_balancer(&arguments.only, &arguments.connections)?;
     } else if arguments.write_scaling {
         write_scaling::select(&arguments.only)?;
     } else if let Some(objects) = arguments.backup {

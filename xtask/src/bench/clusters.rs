@@ -1,8 +1,9 @@
 //! `cargo xtask bench --clusters`: compares two three-datacentre labs, which take turns under load. One runs Cairn on three
-//! SeaweedFS clusters and PostgreSQL. The other runs SeaweedFS's own S3 gateways with replication 200 and filers on PostgreSQL.
+//! SeaweedFS clusters and PostgreSQL. The other runs SeaweedFS's own S3 gateways with replication 200 and filers on LevelDB.
 //!
 //! CPU time covers all processes in the datacentres, including their idle use: gateways, SeaweedFS, PostgreSQL, Patroni and etcd.
 
+use std::fmt::Display;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -17,11 +18,10 @@ use super::report::Results;
 use super::round_trips::RoundTrips;
 use super::subject::{self, Endpoint, Subject};
 use super::{Arguments, cases, conclude, fresh_scratch, load_generator, machine, targets};
-use crate::lab::component::{self, Home};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, Zone, ports};
-use crate::lab::stack::{self, Programs, Shape, Stack, gateway, patroni, seaweedfs};
+use crate::lab::stack::{self, Programs, Shape, Stack, gateway, seaweedfs};
 use crate::lab::{database, namespaces};
 use crate::provision::{SEAWEEDFS_LARGE_DISK, SEAWEEDFS_RECENT, Tool};
 use crate::steps::Context;
@@ -70,20 +70,7 @@ impl Labs {
         let name = self.names.get(self.started).context("the benchmark has named too few labs")?;
         self.started += 1;
         let programs = Programs { weed: self.weed.program(&context.workspace.tools()), ..Programs::of(context) };
-        let mut say = |line: &str| println!("{line}");
-        let logs = context.workspace.logs().join("bench-lab");
-        let lab = Lab::up(name, Shape { gateways_later: true, ..shape }, &programs, &logs, &mut say)?;
-        if lab.shape().stack == Stack::SeaweedFs {
-            // The filer connects to one PostgreSQL server and does not follow a failover.
-            let primary = database::primary(name)?;
-            for zone in Zone::ALL {
-                let directory = component::directory(name, Home::Zone(zone), seaweedfs::FILER);
-                std::fs::write(directory.join("filer.toml"), filer_configuration(primary))
-                    .context("the filer's configuration")?;
-            }
-        }
-        lab.start_gateways(&mut say)?;
-        Ok(lab)
+        Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))
     }
 
     /// Removes the labs, and returns a table with the description of its run.
@@ -116,10 +103,11 @@ pub fn measure<T>(
     let mut labs = Labs::new(context, &["benchcairn", "benchstock"], arguments)?;
     let mut results = Results::new(labs.machine.clone(), vec![Peer::Cairn, Peer::SeaweedFs]);
     let mut subjects = Vec::new();
-    for peer in [Peer::Cairn, Peer::SeaweedFs] {
-        let lab = labs.bring_up(context, shape(peer, arguments))?;
-        // Two of three datacentres have no primary, and they are the slower ones.
-        let zone = database::primary(lab.name())?.others().next().context("the lab has one datacentre")?;
+    let cairn = labs.bring_up(context, shape(Peer::Cairn, arguments))?;
+    let stock = labs.bring_up(context, shape(Peer::SeaweedFs, arguments))?;
+    // Two of three datacentres have no primary, and they are the slower ones.
+    let zone = database::primary(cairn.name())?.others().next().context("the lab has one datacentre")?;
+    for (peer, lab) in [(Peer::Cairn, cairn), (Peer::SeaweedFs, stock)] {
         subjects.push(Subject::new(context, Gateway { peer, lab, zone, client: zone }, arguments)?);
     }
     for round in 0..arguments.rounds {
@@ -132,19 +120,14 @@ pub fn measure<T>(
     Ok((results, more))
 }
 
-/// The lab of either system.
+/// The lab of either system. The options change only Cairn's gateways.
 pub fn shape(peer: Peer, arguments: &Arguments) -> Shape {
-    let skip_index_sync = arguments.recent_seaweedfs;
-    Shape { round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..default_shape(peer, arguments) }
-}
-
-/// Either system's lab of `cargo xtask lab up`. The options change only Cairn's gateways.
-pub fn default_shape(peer: Peer, arguments: &Arguments) -> Shape {
-    match peer {
+    let shape = match peer {
         Peer::Cairn if arguments.no_chunk_cache => without_chunk_cache(),
         Peer::Cairn => Shape::default(),
         _ => Shape { stack: Stack::SeaweedFs, ..Shape::default() },
-    }
+    };
+    Shape { round_trip_ms: ROUND_TRIP_MS, skip_index_sync: arguments.recent_seaweedfs, ..shape }
 }
 
 /// A lab in which every read reaches the zones.
@@ -165,47 +148,6 @@ pub fn erasure_code(context: &Context<'_>, lab: &Lab, class: &str, bytes: u64) -
     .map(drop)
 }
 
-/// The settings from `weed scaffold -config=filer`.
-fn filer_configuration(primary: Zone) -> String {
-    format!(
-        r#"[postgres2]
-enabled = true
-createTable = """
-  CREATE TABLE IF NOT EXISTS "%s" (
-    dirhash   BIGINT,
-    name      VARCHAR(65535),
-    directory VARCHAR(65535),
-    meta      bytea,
-    PRIMARY KEY (dirhash, name)
-  );
-"""
-hostname = "{}"
-port = {}
-username = "{}"
-password = "{}"
-database = "{}"
-schema = ""
-sslmode = "disable"
-connection_max_idle = 50
-connection_max_open = 50
-connection_max_lifetime_seconds = 300
-enableUpsert = true
-upsertQuery = """
-  INSERT INTO "%[1]s" (dirhash, name, directory, meta)
-    VALUES($1, $2, $3, $4)
-    ON CONFLICT (dirhash, name) DO UPDATE SET
-      directory=EXCLUDED.directory,
-      meta=EXCLUDED.meta
-"""
-"#,
-        primary.address(),
-        ports::POSTGRESQL,
-        patroni::USER,
-        patroni::PASSWORD,
-        patroni::USER,
-    )
-}
-
 impl Endpoint for Gateway {
     const HAS_CHUNK_CACHE: bool = true;
 
@@ -224,6 +166,10 @@ impl Endpoint for Gateway {
 
     fn settled_cpu(&self) -> anyhow::Result<Duration> {
         settled_cpu(self.lab.name())
+    }
+
+    fn gateway_cpu(&self) -> anyhow::Result<Duration> {
+        gateway_cpu(&self.lab)
     }
 }
 
@@ -258,15 +204,27 @@ pub fn settled_cpu(lab: &Name) -> anyhow::Result<Duration> {
 pub fn cpu_of(lab: &Name, zone: Zone, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<Duration> {
     let processes = namespaces::processes(&lab.namespace(Place::Zone(zone)))?;
     ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
-    let mut ticks = 0;
-    for process in processes {
-        // A process that has just exited is counted with its parent.
-        let read = |file: &str| std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default();
-        if is_wanted(read("comm").trim()) {
-            ticks += cpu_ticks_with_children(&read("stat")).unwrap_or_default();
-        }
-    }
-    Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
+    Ok(processes.into_iter().filter(|process| is_wanted(read_of(process, "comm").trim())).map(cpu_of_process).sum())
+}
+
+/// The CPU time of a lab's three S3 gateways. SeaweedFS's filers are not among them, just as PostgreSQL is not.
+pub fn gateway_cpu(lab: &Lab) -> anyhow::Result<Duration> {
+    let name = if lab.shape().stack == Stack::Cairn { gateway::NAME } else { seaweedfs::S3 };
+    let of_zone = |zone: Zone| {
+        let process = lab.component(zone, name).and_then(|component| component.process_id(lab.name()));
+        process.map(cpu_of_process).with_context(|| format!("{name} is down in {}", zone.name()))
+    };
+    Zone::ALL.into_iter().map(of_zone).sum()
+}
+
+/// A process that has just exited is counted with its parent.
+fn cpu_of_process(process: impl Display) -> Duration {
+    let ticks = cpu_ticks_with_children(&read_of(process, "stat")).unwrap_or_default();
+    Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
+}
+
+fn read_of(process: impl Display, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default()
 }
 
 /// The user and system time of a process and its exited children, in clock ticks.
