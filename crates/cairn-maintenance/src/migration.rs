@@ -536,7 +536,7 @@ impl StoreMigration {
             if table == tables::BLOBS {
                 match self.blob(&key, source_row, target_row, losses)? {
                     Compared::Same => continue,
-                    Compared::Changed(row) => pending.push(row),
+                    Compared::Changed(row) => pending.push(*row),
                     Compared::ToCopy(blob) => blobs.push(*blob),
                 }
             } else if let Some(row) = self.row(table, key.clone(), source_row, target_row)? {

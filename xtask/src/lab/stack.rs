@@ -100,10 +100,6 @@ pub struct Shape {
     #[arg(skip)]
     #[serde(default)]
     pub gateways_later: bool,
-    /// Whether stock SeaweedFS's filers use PostgreSQL, as Cairn's catalog does.
-    #[arg(skip)]
-    #[serde(default)]
-    pub filer_on_postgresql: bool,
     /// Whether the gateways rely on the volume servers to sync their index.
     #[arg(skip)]
     #[serde(default)]
@@ -134,7 +130,6 @@ impl Default for Shape {
             databases: 1,
             spare_first_database: false,
             gateways_later: false,
-            filer_on_postgresql: false,
             skip_index_sync: false,
         }
     }
@@ -153,7 +148,7 @@ impl Shape {
 
     /// Whether the lab runs PostgreSQL.
     pub fn has_postgresql(&self) -> bool {
-        self.stack == Stack::Cairn || self.filer_on_postgresql
+        self.stack == Stack::Cairn
     }
 }
 

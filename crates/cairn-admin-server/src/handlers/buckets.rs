@@ -9,11 +9,11 @@ use cairn_store::administration as administered;
 use cairn_store::api::{
     self as stored, Author, BucketSetting, CreateBucket, ListBuckets, ObjectOwnership, StoreError, Tags, update_bucket,
 };
-use cairn_store::directory::{DeletedBy, TenantNames, default_account, find_account, find_bucket, find_tenant};
+use cairn_store::directory::{TenantNames, default_account, find_account, find_bucket, find_tenant};
 use cairn_types::BucketId;
 use cairn_types::records::{
-    LegalHold, LoggingRecord, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, TrashRecord, UndoRecord, UsageRecord,
-    VersionRow, WebsiteRecord,
+    LegalHold, LoggingRecord, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, UndoRecord, UsageRecord, VersionRow,
+    WebsiteRecord,
 };
 
 use crate::caller::Caller;
@@ -238,42 +238,10 @@ async fn locks(services: &Services, name: &str, filter: BucketFilter) -> ApiResu
     Ok(List::new(vec![found], next))
 }
 
-/// Deletes an empty bucket that its tenant must not restore (M6). If it has kept versions, it moves to the trash, so its terms
-/// are stored first.
-async fn delete_withheld(author: &Author, services: &Services, bucket: &stored::Bucket) -> Result<(), StoreError> {
-    let store = services.stores.get(bucket.id.database())?;
-    let usage = store.usage(bucket.id).await?;
-    if usage.has_versions() {
-        return Err(StoreError::BucketNotEmpty);
-    }
-    if usage.kept.versions == 0 || store.undo_period(bucket).is_zero() {
-        return services.objects.delete_bucket(author, bucket.id).await;
-    }
-    let step = author.as_step();
-    let withheld = stored::BucketConfigChange::put(&TrashRecord { is_withheld: true, ..TrashRecord::default() });
-    services.objects.change_bucket_config(&step, bucket.id, withheld).await?;
-    let outcome = services.objects.delete_bucket(author, bucket.id).await;
-    if matches!(outcome, Err(StoreError::BucketNotEmpty | StoreError::BucketState(_))) {
-        let earlier = bucket.config.get::<TrashRecord>().ok().flatten().copied().unwrap_or_default();
-        services.objects.change_bucket_config(&step, bucket.id, stored::BucketConfigChange::put(&earlier)).await?;
-    }
-    outcome
-}
-
 async fn delete(author: &Author, services: &Services, name: &str, removal: &BucketRemoval, caller: &Caller) -> ApiResult<Empty> {
     let found = find_for_removal(services, name, removal).await?;
-    let is_withheld = match super::trash::deleted_by(removal, caller) {
-        DeletedBy::Tenant => false,
-        DeletedBy::Operator => services.directory.tenant(found.tenant).await?.is_none_or(|tenant| tenant.uid.is_none()),
-        DeletedBy::StoreAdministrator => true,
-    };
-    let outcome = if is_withheld {
-        Box::pin(delete_withheld(author, services, &found)).await
-    } else {
-        services.objects.delete_bucket(author, found.id).await
-    };
-    match outcome {
-        Err(StoreError::BucketNotEmpty) => {
+    match Box::pin(services.directory.delete_bucket(author, &found, super::trash::deleted_by(removal, caller))).await {
+        Err(administered::AdministrationError::Store(StoreError::BucketNotEmpty)) => {
             if let Some(cause) = cairn_store::api::too_many_uploads(&*services.objects, found.id).await {
                 return Err(ApiError::new(FailureCode::InUse, format!("the bucket is not empty. {cause} Nothing was changed.")));
             }

@@ -41,6 +41,14 @@ pub(super) fn since(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Optio
     Ok(Some(WallTime(meta(reader, META_KEPT_SINCE)?)).filter(|since| since.0 != 0))
 }
 
+/// Whether this commit keeps what it removes. It reads that once, because a commit can remove a thousand versions.
+pub(super) fn is_keeping(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
+    if transaction.is_keeping.is_none() {
+        transaction.is_keeping = Some(since(transaction)?.is_some());
+    }
+    Ok(transaction.is_keeping == Some(true))
+}
+
 /// See [`crate::Catalog::start_keeping`].
 pub(super) fn start(transaction: &mut Transaction<'_>) -> CatalogResult<()> {
     if upgrade::format(transaction)? >= StoreFormat::V6 && since(transaction)?.is_none() {
@@ -58,23 +66,23 @@ pub(crate) fn row_key(bucket: BucketId, id: &KeptId) -> Bytes {
     key_of(bucket, id).encode()
 }
 
-/// Keeps a row that was just removed, or else releases its data.
+/// Keeps a row that was just removed, or else releases its data. Returns what the bucket's usage must count as kept.
 pub(super) fn dispose(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
     key: &[u8],
     row: VersionRow,
     removal: Removal,
-) -> CatalogResult<()> {
-    if removal == Removal::Saved || since(transaction)?.is_none() {
-        return discard(transaction, row);
+) -> CatalogResult<KeptSize> {
+    if removal == Removal::Saved || !is_keeping(transaction)? {
+        return discard(transaction, row).map(|()| KeptSize::default());
     }
     let now = transaction.now();
     let until = if let Removal::Superseded(since) = removal { since } else { now.wall };
     let name = KeptKey { bucket, key: key.to_vec(), sequence: row.position(), until, removed: now.catalog };
     transaction.put_record(KEPT, name.encode(), &row);
     transaction.put(KEPT_QUEUE, name.in_queue(), Bytes::new());
-    change_usage(transaction, bucket, |usage| usage.kept += KeptSize::of(key, &row))
+    Ok(KeptSize::of(key, &row))
 }
 
 /// Releases the data of a row that is gone for good.

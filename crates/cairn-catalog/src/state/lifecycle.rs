@@ -284,7 +284,7 @@ impl Batch {
             self.expired.push(Expired { key: name.clone(), is_removal: true, deleted });
         }
         let until = if let Standing::Noncurrent { since, .. } = standing { since.wall } else { KeptId::FOR_EVER };
-        if action == Action::Remove && until != KeptId::FOR_EVER && kept::since(transaction)?.is_none() {
+        if action == Action::Remove && until != KeptId::FOR_EVER && !kept::is_keeping(transaction)? {
             super::history::gap_until(transaction, bucket, until)?;
         }
         match (action, row) {

@@ -26,6 +26,8 @@ pub struct Transaction<'a> {
     now: Now,
     /// The S3 request that the command serves.
     pub(super) requester: crate::SharedRequester,
+    /// Caches [`super::kept::is_keeping`].
+    pub(super) is_keeping: Option<bool>,
 }
 
 impl<'a> Transaction<'a> {
@@ -38,7 +40,7 @@ impl<'a> Transaction<'a> {
         let floor = floor.map_or(Ok(0), |row| read_number(&row))?;
         // Catalog time never goes back, even after a restart or failover (T1).
         let now = Now { catalog: now.catalog.max(CatalogTime(floor)), ..now };
-        Ok(Self { reader, pending, own: Overlay::default(), own_bytes: 0, limits, now, requester: None })
+        Ok(Self { reader, pending, own: Overlay::default(), own_bytes: 0, limits, now, requester: None, is_keeping: None })
     }
 
     /// The time of this commit.

@@ -476,12 +476,14 @@ pub(super) fn remove_current(
     let length = version.summary.length;
     transaction.delete(CURRENT, current_key(bucket, key));
     forget_id(transaction, bucket, key, version.summary.id);
-    count_text(transaction, bucket, text_bytes(key, &version.details), 0)?;
+    let text = text_bytes(key, &version.details);
+    let kept = kept::dispose(transaction, bucket, key, VersionRow::Version(version), removal)?;
     change_usage(transaction, bucket, |usage| {
         usage.objects = usage.objects.saturating_sub(1);
         usage.object_bytes = usage.object_bytes.saturating_sub(length);
-    })?;
-    kept::dispose(transaction, bucket, key, VersionRow::Version(version), removal)
+        usage.text_bytes = usage.text_bytes.saturating_sub(text);
+        usage.kept += kept;
+    })
 }
 
 pub(super) fn remove_noncurrent(
@@ -505,21 +507,21 @@ pub(super) fn remove_noncurrent(
     if id == VersionId::Null {
         transaction.delete(NULL_VERSIONS, current_key(bucket, key));
     }
-    match &row {
-        VersionRow::Version(version) => {
-            let length = version.summary.length;
-            count_text(transaction, bucket, text_bytes(key, &version.details), 0)?;
-            change_usage(transaction, bucket, |usage| {
-                usage.noncurrent_versions = usage.noncurrent_versions.saturating_sub(1);
-                usage.noncurrent_bytes = usage.noncurrent_bytes.saturating_sub(length);
-            })?;
+    let (length, text) = match &row {
+        VersionRow::Version(version) => (Some(version.summary.length), text_bytes(key, &version.details)),
+        VersionRow::Marker(_) => (None, key.len() as u64),
+    };
+    let kept = kept::dispose(transaction, bucket, key, row, removal)?;
+    change_usage(transaction, bucket, |usage| {
+        if let Some(length) = length {
+            usage.noncurrent_versions = usage.noncurrent_versions.saturating_sub(1);
+            usage.noncurrent_bytes = usage.noncurrent_bytes.saturating_sub(length);
+        } else {
+            usage.delete_markers = usage.delete_markers.saturating_sub(1);
         }
-        VersionRow::Marker(_) => {
-            count_text(transaction, bucket, key.len() as u64, 0)?;
-            change_usage(transaction, bucket, |usage| usage.delete_markers = usage.delete_markers.saturating_sub(1))?;
-        }
-    }
-    kept::dispose(transaction, bucket, key, row, removal)
+        usage.text_bytes = usage.text_bytes.saturating_sub(text);
+        usage.kept += kept;
+    })
 }
 
 /// Changes a version's mutable fields. The sequence number stays, because the data is the same.
@@ -683,7 +685,7 @@ fn delete_target(
         }
         None => return add_delete_marker(transaction, bucket, key, versioning, current, Event::DeleteMarker),
     };
-    if deleted.changed && versioning != Versioning::Unversioned && kept::since(transaction)?.is_none() {
+    if deleted.changed && versioning != Versioning::Unversioned && !kept::is_keeping(transaction)? {
         super::history::deleted(transaction, bucket)?;
     }
     if deleted.changed {

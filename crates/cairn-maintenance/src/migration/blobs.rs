@@ -54,7 +54,7 @@ impl Verified {
 
 pub(super) enum Compared {
     Same,
-    Changed(ImportedRow),
+    Changed(Box<ImportedRow>),
     ToCopy(Box<PendingBlob>),
 }
 
@@ -84,7 +84,7 @@ impl StoreMigration {
             if target_row.is_none() {
                 return Ok(Compared::Same);
             }
-            return Ok(Compared::Changed(ImportedRow::Blob { id, record: None }));
+            return Ok(Compared::Changed(Box::new(ImportedRow::Blob { id, record: None })));
         };
         let incarnations = self.to.storage().replicator().incarnations();
         let is_copied = |BlobRecord { content, pending_deletion, .. }: &BlobRecord| {
@@ -96,7 +96,8 @@ impl StoreMigration {
         Ok(match target_row.filter(is_copied) {
             Some(found) if is_verified && found.references == record.references => Compared::Same,
             Some(found) if is_verified => {
-                Compared::Changed(ImportedRow::Blob { id, record: Some(BlobRecord { references: record.references, ..found }) })
+                let record = Some(BlobRecord { references: record.references, ..found });
+                Compared::Changed(Box::new(ImportedRow::Blob { id, record }))
             }
             found => Compared::ToCopy(Box::new(PendingBlob { id, record, found })),
         })

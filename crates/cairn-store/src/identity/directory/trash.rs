@@ -141,21 +141,50 @@ impl Directory {
 
     /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
     pub async fn trash_bucket(&self, author: &Author, bucket: &Bucket, by: DeletedBy) -> AdministrationResult<TrashedBucket> {
+        if by == DeletedBy::Tenant {
+            self.check_trash_size(bucket.tenant, bucket.id).await?;
+        }
+        let deletion = self.databases.trash_bucket(author, bucket.id, self.store.config().trash.keep_for);
+        self.with_terms(author, bucket, by, deletion).await
+    }
+
+    /// Deletes an empty bucket. If it has kept versions, it moves to the trash (V1). Errors: [`StoreError::BucketNotEmpty`].
+    pub async fn delete_bucket(&self, author: &Author, bucket: &Bucket, by: DeletedBy) -> AdministrationResult<()> {
+        let store = self.databases.get(bucket.id.database())?;
+        let usage = store.usage(bucket.id).await?;
+        let deletion = async { Ok(self.objects.delete_bucket(author, bucket.id).await?) };
+        if usage.has_versions() {
+            Err(StoreError::BucketNotEmpty.into())
+        } else if usage.kept.versions == 0 || store.undo_period(bucket).is_zero() {
+            deletion.await
+        } else {
+            self.with_terms(author, bucket, by, deletion).await
+        }
+    }
+
+    /// Runs a deletion that moves a bucket to the trash. The *terms* limit the tenant's right to restore the bucket. They are
+    /// stored first, so that the tenant has no moment in which to restore it (M6).
+    async fn with_terms<T>(
+        &self,
+        author: &Author,
+        bucket: &Bucket,
+        by: DeletedBy,
+        deletion: impl Future<Output = AdministrationResult<T>>,
+    ) -> AdministrationResult<T> {
         let is_withheld = match by {
-            DeletedBy::Tenant => {
-                self.check_trash_size(bucket.tenant, bucket.id).await?;
-                false
-            }
+            DeletedBy::Tenant => false,
             DeletedBy::Operator => self.store.tenant(bucket.tenant).await?.is_none_or(|tenant| tenant.uid.is_none()),
             DeletedBy::StoreAdministrator => true,
         };
-        // The *terms* limit the tenant's right to restore the bucket. They are stored first, so that the tenant has no moment in
-        // which to restore it (M6).
         if is_withheld {
             self.set_terms(author, bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
         }
-        let outcome = self.databases.trash_bucket(author, bucket.id, self.store.config().trash.keep_for).await;
-        if is_withheld && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_)))) {
+        let outcome = deletion.await;
+        let is_refused = matches!(
+            outcome,
+            Err(AdministrationError::Store(StoreError::ObjectLock(_) | StoreError::BucketNotEmpty | StoreError::BucketState(_)))
+        );
+        if is_withheld && is_refused {
             let earlier_terms = bucket.config.get::<TrashRecord>().ok().flatten().copied().unwrap_or_default();
             self.set_terms(author, bucket.id, earlier_terms).await?;
         }
