@@ -50,6 +50,8 @@ pub fn run(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<E
         version,
         machine,
         seconds: arguments.seconds,
+        large_seconds: arguments.seconds,
+        large_get_seconds: arguments.seconds,
         embedded,
         clustered,
         balancer: Table::of(&balancer::measure(context, arguments)?)?,

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::peers::Peer;
-use crate::bench::report::{Results, median};
+use crate::bench::report::{Results, median, shown};
 
 /// Everything that one command measured.
 #[derive(Serialize, Deserialize)]
@@ -16,6 +16,10 @@ pub struct Run {
     pub machine: String,
     /// The duration of one measurement.
     pub seconds: f64,
+    /// The same for objects above 1 MiB.
+    pub large_seconds: f64,
+    /// The same for repeated GETs of 10 MiB.
+    pub large_get_seconds: f64,
     pub embedded: Table,
     pub clustered: Table,
     pub balancer: Table,
@@ -121,32 +125,11 @@ impl Row {
     }
 }
 
-impl Ratio {
-    /// The median with two significant digits, or with one if the rounds differ by a unit of the first digit or more.
-    pub fn rounded_median(self) -> String {
-        let is_steady = self.most - self.least < 10_f64.powf(self.median.log10().floor());
-        significant(self.median, if is_steady { 2 } else { 1 })
-    }
-
-    /// The lowest and the highest ratio.
-    pub fn range(self) -> String {
-        format!("{}–{}", significant(self.least, 2), significant(self.most, 2))
-    }
-}
-
 impl fmt::Display for Ratio {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "**{}** ({})", self.rounded_median(), self.range())
+        let [median, least, most] = [self.median, self.least, self.most].map(|ratio| shown(Some(ratio)));
+        write!(formatter, "**{median}** ({least}–{most})")
     }
-}
-
-/// A figure in decimal notation, with this many significant digits.
-fn significant(figure: f64, digits: usize) -> String {
-    let precision = digits - 1;
-    let figure: f64 = format!("{figure:.precision$e}").parse().unwrap_or(figure);
-    let whole_digits = [0.1, 1.0, 10.0].into_iter().filter(|&power| figure >= power).count();
-    let decimals = (digits + 1).saturating_sub(whole_digits);
-    format!("{figure:.decimals$}")
 }
 
 /// Keeps four decimals, which is finer than any table.
@@ -173,15 +156,6 @@ mod tests {
         let table = Table { peers: vec!["A".to_owned(), "B".to_owned()], failed: Vec::new(), rows };
         let Comparison { row, peer, ratio } = table.weakest().unwrap();
         assert_eq!((row.title.as_str(), peer), ("two bad rounds", "B"));
-        assert_eq!(ratio.to_string(), "**0.5** (0.25–4.0)");
-    }
-
-    #[test]
-    fn a_median_has_the_digits_that_its_rounds_support() {
-        let shown = |median, least, most| Ratio { median, least, most }.to_string();
-        assert_eq!(shown(2.12, 2.11, 2.41), "**2.1** (2.1–2.4)");
-        assert_eq!(shown(7.18, 4.78, 9.29), "**7** (4.8–9.3)");
-        assert_eq!(shown(63.3, 39.6, 67.6), "**60** (40–68)");
-        assert_eq!(shown(0.996, 0.97, 1.02), "**1.0** (0.97–1.0)");
+        assert_eq!(ratio.to_string(), "**0.50** (0.25–4.00)");
     }
 }

@@ -8,13 +8,8 @@ use super::figures::{Comparison, Run, Table};
 use crate::bench::peers::Peer;
 use crate::bench::report::{median, shown};
 
-/// The rows of the README, with the embedded case of each. The GETs of both columns read their objects repeatedly.
-const HEADLINES: [(&str, &str); 4] = [
-    ("PUT 4 KiB", "PUT 4 KiB"),
-    ("GET 4 KiB", "GET 4 KiB, hot"),
-    ("PUT 10 MiB", "PUT 10 MiB"),
-    ("GET 10 MiB", "GET 10 MiB, hot"),
-];
+/// The rows of the README.
+const HEADLINES: [&str; 5] = ["PUT 4 KiB", "GET 4 KiB, uncached", "LIST 1,000 keys", "PUT 10 MiB", "GET 10 MiB, uncached"];
 
 impl Table {
     /// Cairn's own figures, and its ratio to each peer.
@@ -39,12 +34,12 @@ impl Table {
 /// The build and the machine.
 pub fn summary(run: &Run) -> String {
     let rounds = |table: &Table| table.rows.first().map_or(0, |row| row.cairn.len());
-    let Run { version, machine, seconds, .. } = run;
+    let Run { version, machine, seconds, large_seconds, large_get_seconds, .. } = run;
     let (hardware, syncs) = machine.split_once("; ").unwrap_or((machine, "not measured"));
     format!(
         "- **Build:** `{version}`\n\
-         - **Rounds:** {} for each operation, and {} for each workload. A round lasts {seconds} s, but its length differs for \
-         large objects and uncached reads.\n\
+         - **Rounds:** {} for each operation, and {} for each workload. A round lasts {seconds} s. With objects above 1 MiB \
+         it lasts {large_seconds} s, or {large_get_seconds} s if it repeats GETs.\n\
          - **Machine:** {hardware}\n\
          - **Time of a sync:** {syncs}\n",
         rounds(&run.embedded),
@@ -52,27 +47,30 @@ pub fn summary(run: &Run) -> String {
     )
 }
 
-/// Cairn's lead over the faster version of SeaweedFS in one case.
-fn over_seaweedfs(table: &Table, title: &str) -> anyhow::Result<String> {
-    let row = table.rows.iter().find(|row| row.title == title).with_context(|| format!("the run has no {title}"))?;
-    let ratios = table.peers.iter().zip(row.ratios()).filter(|(peer, _)| peer.starts_with(Peer::SeaweedFs.title()));
-    let lowest = ratios.map(|(_, ratio)| ratio).min_by(|one, other| one.median.total_cmp(&other.median));
-    let ratio = lowest.context("the run lacks SeaweedFS")?;
-    Ok(format!("{}× ({})", ratio.rounded_median(), ratio.range()))
-}
-
-/// A few ratios to SeaweedFS in both modes, and the weakest case of the whole run.
+/// A few medians of both modes, and the weakest case of the whole run.
 pub fn readme(run: &Run) -> anyhow::Result<String> {
-    let head = ["Operation", "One machine", "Three datacentres"].map(str::to_owned);
+    let columns = [
+        ("Embedded", &run.embedded, Peer::MinIo),
+        ("Embedded", &run.embedded, Peer::SeaweedFs),
+        ("Clustered", &run.clustered, Peer::SeaweedFs),
+    ];
+    let mut head = vec!["Operation".to_owned()];
+    head.extend(columns.map(|(mode, _, peer)| format!("{mode} vs {}", peer.title())));
     let mut rows = Vec::new();
-    for (title, embedded) in HEADLINES {
-        rows.push(vec![title.to_owned(), over_seaweedfs(&run.embedded, embedded)?, over_seaweedfs(&run.balancer, title)?]);
+    for title in HEADLINES {
+        let mut cells = vec![title.to_owned()];
+        for (_, table, peer) in columns {
+            let row = table.rows.iter().find(|row| row.title == title).with_context(|| format!("the run has no {title}"))?;
+            let column = table.peers.iter().position(|name| name == peer.title());
+            let ratio = column.and_then(|column| table.ratios(row).nth(column)?).context("the run lacks a peer")?;
+            cells.push(format!("{:.1}×", ratio.median));
+        }
+        rows.push(cells);
     }
     let weakest = run.tables().into_iter().filter_map(|(_, table)| table.weakest());
     let Comparison { row, peer, ratio } =
         weakest.min_by(|one, other| one.ratio.median.total_cmp(&other.ratio.median)).context("the run is empty")?;
-    let lead = ratio.rounded_median();
-    Ok(format!("{}\nThe weakest case is {}, at {lead}× the rate of {peer}.\n", grid(&head, rows), row.title))
+    Ok(format!("{}\nThe weakest case is {}, at {:.1}× the rate of {peer}.\n", grid(&head, rows), row.title, ratio.median))
 }
 
 fn grid(head: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
