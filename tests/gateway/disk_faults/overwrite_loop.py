@@ -1,4 +1,4 @@
-"""A loop overwrites five times the capacity of small disks. Kept versions cost it no write, and its first victims stay (V3).
+"""A loop overwrites five times the capacity of small disks. Its first victims stay, and no other kept version is in its way.
 
 Each test runs the loop on two stores at once: one with the default undo period, and one with none.
 """
@@ -19,6 +19,8 @@ PERIODS = {"default": None, "none": "none"}
 # The smallest disk on which a new embedded store starts, and what Cairn's reserves leave of it for data.
 DISK_MIB, DATA_MIB = 330, 74
 VOLUMES, VOLUME_MIB = 2, 16
+# About how long a full store needs to free deleted data (S12).
+WAIT_SECONDS = 15
 VICTIMS = {f"victim-{size}-{number}": os.urandom(size) for size in [100, SMALL] for number in range(2)}
 
 
@@ -78,7 +80,8 @@ class OverwriteLoop(Faults):
 
         gateways[0].succeeds(f"bucket rewind {BUCKET} --to {to} --apply")
         assert contents(gateways[0].s3, BUCKET) == VICTIMS, report
-        assert default <= none, report
+        # The loop has a sixteenth less room, because the first victims may take that much (V3). It can also end in one more wait.
+        assert default <= none * 16 / 15 + (WAIT_SECONDS * connections if none else 0), report
 
     def embedded(self, size: int, capacity_mib: int) -> None:
         gateways = []
