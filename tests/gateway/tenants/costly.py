@@ -95,6 +95,7 @@ def calls(own: str, time: str) -> list[Call]:
         Call("expireNow", {"noncurrentVersions": True, "uploads": True}),
         Call("rewindBucket", {"to": time, "apply": True}, statuses=(200, 409)),
         Call("purgeKeptVersions", {}),
+        Call("getUndo"),
         Call("setUndoPeriod", {}),
         Call("createBucket", bucket),
         Call("setVersioning", {"enabled": True}, path=bucket),

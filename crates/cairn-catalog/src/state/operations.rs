@@ -117,8 +117,8 @@ declare_commands! {
         /// Creates a bucket. Errors: `NotFound` (tenant or account), `BucketExists`, `QuotaExceeded` (the tenant's bucket limit).
         pub create_bucket = CreateBucket(request: CreateBucket) -> FoundBucket => directory::create_bucket(transaction, request);
 
-        /// Deletes a bucket that has no versions and no delete markers. If it has kept versions, it moves to the trash instead (V1).
-        /// Errors: `BucketNotEmpty`, also for a bucket in the trash that has kept versions.
+        /// Deletes a bucket that has no versions and no delete markers. If it has kept versions, it moves to the trash instead
+        /// (V1). Errors: `BucketNotEmpty`, also for a bucket in the trash that has kept versions.
         pub delete_bucket = DeleteBucket(request: DeleteBucket) -> () => directory::delete_bucket(transaction, request);
 
         /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes.

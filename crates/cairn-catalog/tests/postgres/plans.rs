@@ -80,9 +80,13 @@ async fn seeks(rows: u32) {
         user.use_everything().await;
         tokio::time::sleep(Duration::from_millis(1100)).await;
     }
+    // Finalizing an upgrade happens once, and reads all lanes.
+    let in_old_format = server.log().split_off(before);
+    user.catalog.raise_format(cairn_types::StoreFormat::CURRENT).await.expect("the format of a new store");
+    let before = server.log().len();
     user.use_kept_versions().await;
     user.catalog.machine().expire_lanes().await.expect("a round");
-    verify(server.log().get(before..).expect("a log that grows"));
+    verify(&(in_old_format + server.log().get(before..).expect("a log that grows")));
 }
 
 /// Fills the tables with copies of existing rows.
@@ -175,7 +179,6 @@ impl User {
     async fn use_kept_versions(&self) {
         let catalog = &self.catalog;
         let bucket = self.buckets[0];
-        catalog.raise_format(cairn_types::StoreFormat::CURRENT).await.expect("the format of a new store");
         catalog.start_keeping().await.expect("kept versions");
         self.use_objects(bucket).await;
         let by_key = KeptSelection::Keys { prefix: String::new(), after: None };

@@ -27,7 +27,8 @@ impl Gateway {
         if outcome.is_err() && is_done(&self.admin.call(request()).await?) { Ok(()) } else { outcome }
     }
 
-    /// Lets anonymous clients find a bucket by its name, which must [end with a UID](cairn_types::ends_with_uid). This publishes nothing.
+    /// Lets anonymous clients find a bucket by its name, which must [end with a UID](cairn_types::ends_with_uid). This publishes
+    /// nothing.
     pub(crate) async fn add_public_name(&self, tenant: &str, name: &BucketName) -> GatewayResult<()> {
         let tenant = Some(tenant.to_owned());
         let new = api::NewDomain { domain: name.to_string(), bucket: name.to_string(), tenant, website: false };

@@ -1,6 +1,7 @@
 //! Returns a bucket to how it was at an earlier time, by writing and deleting as a client would (V4).
 //!
-//! [`Store::plan_rewind`] is the only planner. An administrator's plan is applied here, and an access key's through the S3 service.
+//! [`Store::plan_rewind`] is the only planner. An administrator's plan is applied here, and an access key's through the S3
+//! service.
 
 mod plan;
 
@@ -96,7 +97,8 @@ pub enum RewindAction {
 pub struct RewindStep {
     /// The key.
     pub key: ObjectKey,
-    /// The sequence number of its newest version or delete marker. The action needs that to be unchanged. It is 0 if the key has none.
+    /// The sequence number of its newest version or delete marker. The action needs that to be unchanged. It is 0 if the key
+    /// has none.
     pub newest: u64,
     /// What it needs.
     pub action: RewindAction,

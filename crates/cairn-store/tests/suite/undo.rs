@@ -301,7 +301,8 @@ async fn kept_versions_go_with_their_bucket_or_their_tenant() {
                 TerminationOrder { grace: Duration::ZERO, keeps_date: false, lifts_locks: false, suspension: Suspension::Full };
             store.directory.terminate(Author::TEST, &tenant, order).await.unwrap();
         } else {
-            store.world.store.delete_bucket(Author::TEST, bucket.id).await.unwrap();
+            let author = Author::administrator("Test", None, "test".to_owned(), None);
+            store.world.store.delete_bucket(&author, bucket.id).await.unwrap();
             assert_eq!(store.kept(&bucket).await.versions, 1, "the bucket is in the trash");
             if end == "purged" {
                 store.directory.purge_bucket(Author::TEST, &format!("trash-{}", bucket.id.0)).await.unwrap();

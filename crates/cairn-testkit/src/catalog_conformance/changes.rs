@@ -98,13 +98,17 @@ pub async fn wait_behind_a_rejected_one(world: &World<'_>) {
 
 /// A rewind relies on this to warn.
 pub async fn history_starts_after_the_last_lost_version(world: &World<'_>) {
-    let start = async || world.catalog.completeness(world.bucket).await.unwrap().start.unwrap_or_default();
-    let unversioned = world.put("key", 1, "data").await;
+    let start = async || world.catalog.completeness(world.bucket).await.unwrap().start.unwrap();
+    let pass = async || world.subject.pass(std::time::Duration::from_secs(5)).await;
+    world.set_versioning(Versioning::Enabled).await;
+    pass().await;
+    let old = world.put("key", 1, "data").await;
     // A store of an old format has not recorded its gaps.
     world.catalog.raise_format(StoreFormat::OLDEST).await.unwrap();
-    assert!(start().await >= unversioned.last_modified);
+    assert!(start().await >= old.last_modified);
 
-    let pass = async || world.subject.pass(std::time::Duration::from_secs(5)).await;
+    world.set_versioning(Versioning::Suspended).await;
+    assert_eq!(world.catalog.completeness(world.bucket).await.unwrap().start, None, "writes destroy versions unrecorded");
     pass().await;
     let unversioned = world.put("key", 2, "data").await;
     world.set_versioning(Versioning::Enabled).await;

@@ -113,18 +113,14 @@ impl Directory {
     pub async fn delete_account(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let parsed = resolve_id(&self.store, id).await?;
         // The first database does not know the owners of the buckets in the other databases' trash.
-        let (mut emptied, others) = match self.store.account(parsed).await? {
-            Some(account) => self.split_trash(account.tenant).await?,
-            None => Default::default(),
+        let mut outcome = if self.databases.additional().is_empty() {
+            self.store.delete_account(author, parsed).await
+        } else {
+            Err(AdministrationError::in_use("account"))
         };
-        emptied.retain(|bucket| bucket.owner == parsed);
-        let outcome =
-            if others.iter().any(|bucket| bucket.owner == parsed) || (!emptied.is_empty() && self.is_in_use(parsed).await?) {
-                Err(AdministrationError::in_use("account"))
-            } else {
-                self.purge_emptied(author, &emptied).await?;
-                self.store.delete_account(author, parsed).await
-            };
+        if matches!(outcome, Err(AdministrationError::Refused(Refusal::InUse, _))) {
+            outcome = self.delete_with_emptied_buckets(author, parsed).await;
+        }
         match outcome {
             Err(AdministrationError::Refused(Refusal::InUse, _)) => {
                 Err(Refusal::InUse.because("the account has keys, buckets or users; delete those first. Nothing was changed."))
@@ -133,9 +129,22 @@ impl Directory {
         }
     }
 
+    /// Deletes an account together with its buckets in the trash that have only kept versions.
+    async fn delete_with_emptied_buckets(&self, author: &Author, id: AccountId) -> AdministrationResult<()> {
+        if let Some(account) = self.store.account(id).await? {
+            let (mut emptied, others) = self.split_trash(account.tenant).await?;
+            emptied.retain(|bucket| bucket.owner == id);
+            if others.iter().any(|bucket| bucket.owner == id) || (!emptied.is_empty() && self.is_in_use(&account).await?) {
+                return Err(AdministrationError::in_use("account"));
+            }
+            self.purge_emptied(author, &emptied).await?;
+        }
+        self.store.delete_account(author, id).await
+    }
+
     /// Whether the account has a key, a user, a group, a policy, or a bucket outside the trash.
-    async fn is_in_use(&self, id: AccountId) -> AdministrationResult<bool> {
-        let Some(account) = self.store.account(id).await? else { return Ok(false) };
+    async fn is_in_use(&self, account: &Account) -> AdministrationResult<bool> {
+        let id = account.id;
         for kind in EntityKind::ALL {
             if self.store.entities_of(account.tenant).all(kind, None).await?.iter().any(|entity| entity.record.account == id) {
                 return Ok(true);
