@@ -15,7 +15,7 @@ pub struct Confirmation {
     pub apply: bool,
     /// Only show what would happen, which is the default
     #[arg(long, conflicts_with = "apply")]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// The last line of a preview.

@@ -321,7 +321,7 @@ pub struct ServeOptions {
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub trash_retention: Duration,
     /// How long `bucket rewind` can bring back a deleted or overwritten object, unless its bucket has its own period; up to 365d,
-    /// or none
+    /// or none. A shorter period permanently deletes the older kept versions
     #[arg(id = "undo.period", long = "undo-period", env = "CAIRN_UNDO_PERIOD", value_name = "DURATION")]
     #[arg(default_value = "1d", value_parser = cairn_admin_client::arguments::undo_period)]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]

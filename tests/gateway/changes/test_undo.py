@@ -118,7 +118,7 @@ class Undo(Changing):
 
         self.admin("bucket set erased --undo-period 3d")
         self.assertEqual(preview(), (1, True))
-        self.admin("bucket set erased --undo-period none")
+        self.admin("bucket set erased --undo-period none --apply")
         self.refused(f"bucket rewind erased --to {to}", "undo period")
         self.s3.delete_bucket(Bucket="erased")
         self.assertEqual(self.gateway.admin("trash list")["items"], [])

@@ -4,12 +4,12 @@ use clap::Subcommand;
 
 use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
 use super::bucket_settings::BucketSettings;
-use super::{Steps, bucket_create, bucket_show};
-use crate::arguments::changes;
+use super::{Steps, bucket_create, bucket_show, undo};
+use crate::arguments::{Confirmation, NOT_APPLIED, changes};
 use crate::output::Output;
 use crate::render::{self, bytes, count};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{BucketSearch, Empty, FailureCode, endpoints};
+use cairn_admin_api::{BucketSearch, Empty, Failure, FailureCode, endpoints};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
@@ -37,7 +37,8 @@ pub enum BucketCommand {
     },
     /// Change a bucket's quota, rate limits, versioning, undo period, Object Lock or documents, and keep the rest
     ///
-    /// Data above a new quota is kept. The limits of the tenant apply too.
+    /// Data above a new quota is kept. The limits of the tenant apply too. The command acts at once, and needs --apply only
+    /// if a shorter undo period may delete kept versions.
     #[command(group = changes(), override_usage = "cairn admin bucket set <BUCKET> <OPTIONS>")]
     Set {
         /// The bucket.
@@ -46,6 +47,9 @@ pub enum BucketCommand {
         /// Its settings.
         #[command(flatten)]
         settings: Box<BucketSettings>,
+        /// Whether a shorter undo period may delete kept versions.
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     #[command(flatten)]
     #[allow(missing_docs, reason = "each of its subcommands has its own help")]
@@ -65,6 +69,32 @@ pub enum BucketCommand {
     Rewind(super::rewind::RewindArguments),
 }
 
+async fn set(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    settings: BucketSettings,
+    confirmation: Confirmation,
+) -> ClientResult<()> {
+    let changes = settings.read()?;
+    let is_new = false;
+    changes.validate(client, bucket, is_new).await?;
+    let at_risk = if confirmation.apply { None } else { undo::at_risk(client, bucket, changes.undo_period).await? };
+    let loss = at_risk.as_ref().map_or_default(|kept| {
+        format!("this undo period may permanently delete up to {}.\n", undo::kept(kept.versions, kept.bytes))
+    });
+    if confirmation.dry_run {
+        let warning = if loss.is_empty() { "" } else { "Warning: " };
+        return output.result(&at_risk.unwrap_or_default(), || format!("{warning}{loss}{NOT_APPLIED}"));
+    }
+    // The command usually acts at once, so a script must not mistake this preview for success.
+    if at_risk.is_some() {
+        return Err(Failure::new(FailureCode::InUse, format!("{loss}{}", NOT_APPLIED.trim_end())));
+    }
+    changes.apply(client, bucket, &mut Steps::default()).await?;
+    bucket_show::run(client, output, bucket).await
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BucketCommand) -> ClientResult<()> {
     match command {
@@ -77,12 +107,8 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
             bucket_show::show_document(client, output, &bucket, &kind, format).await
         }
         BucketCommand::Show { bucket, .. } => bucket_show::run(client, output, &bucket).await,
-        BucketCommand::Set { bucket, settings } => {
-            let changes = settings.read()?;
-            let is_new = false;
-            changes.validate(client, &bucket, is_new).await?;
-            changes.apply(client, &bucket, &mut Steps::default()).await?;
-            bucket_show::run(client, output, &bucket).await
+        BucketCommand::Set { bucket, settings, confirmation } => {
+            Box::pin(set(client, output, &bucket, *settings, confirmation)).await
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,
         BucketCommand::Delete(bucket) => {
@@ -95,8 +121,8 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                         let words = bucket.words();
                         let objects = count(trashed.objects, "object", "objects");
                         let size = bytes(trashed.total_bytes);
-                        let undo = format!("cairn admin trash restore {words}");
-                        format!("Moved {name} to the trash ({objects}, {size}). To undo this, run `{undo}`.\n")
+                        let restore = format!("cairn admin trash restore {words}");
+                        format!("Moved {name} to the trash ({objects}, {size}). To undo this, run `{restore}`.\n")
                     })
                 }
                 outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),

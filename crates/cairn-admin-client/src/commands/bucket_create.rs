@@ -123,7 +123,8 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
     };
     let rates = changes.rates.missing(&mut found, current.rate.unwrap_or_default());
     let lock = missing_lock(changes.lock, &current, &mut found);
-    let undo_period = missing_undo_period(changes.undo_period, &current, &mut found);
+    let risks_versions = undo::at_risk(client, bucket, changes.undo_period).await?.is_some();
+    let undo_period = missing_undo_period(changes.undo_period, &current, risks_versions, &mut found);
     let documents = missing_documents(client, bucket, changes, &mut found).await?;
     let missing = Changes { quota, rates, versioning, undo_period, lock, documents, notify: Vec::new() };
     missing.apply(client, bucket, &mut Steps::default()).await?;
@@ -146,11 +147,16 @@ fn missing_versioning(wanted: Option<bool>, current: &Bucket, found: &mut Found)
     None
 }
 
-/// Returns the undo period to set. A bucket that has its own period keeps it.
-fn missing_undo_period(wanted: Option<UndoPeriod>, current: &Bucket, found: &mut Found) -> Option<UndoPeriod> {
+/// Returns the undo period to set. A bucket that has its own period keeps it, and so does one that may lose kept versions.
+fn missing_undo_period(
+    wanted: Option<UndoPeriod>,
+    current: &Bucket,
+    risks_versions: bool,
+    found: &mut Found,
+) -> Option<UndoPeriod> {
     let wanted = wanted.filter(|wanted| wanted.period_seconds != current.undo_period_seconds)?;
     let arguments = option("--undo-period", &undo::format_period(wanted.period_seconds));
-    if current.undo_period_seconds.is_some() {
+    if current.undo_period_seconds.is_some() || risks_versions {
         found.differs(&arguments);
         return None;
     }

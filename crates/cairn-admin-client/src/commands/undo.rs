@@ -42,6 +42,25 @@ pub(super) fn summary(undo: &Undo) -> String {
     format!("{period}, with {}\nA rewind is complete back to {since}{cause}", kept(undo.kept_versions, undo.kept_bytes))
 }
 
+/// Whether a change from the `current` period may shorten it. `own` is the bucket's own period. The API does not report the
+/// store's period, so a return to it counts as shorter.
+fn may_shorten(wanted: UndoPeriod, own: Option<u64>, current: u64) -> bool {
+    wanted.period_seconds.map_or(own.is_some() && current > 0, |seconds| seconds < current)
+}
+
+/// The kept versions that the `wanted` period may delete, if there are any.
+pub(super) async fn at_risk(
+    client: &Client,
+    bucket: &BucketArguments,
+    wanted: Option<UndoPeriod>,
+) -> ClientResult<Option<PurgedVersions>> {
+    let Some(wanted) = wanted else { return Ok(None) };
+    let own = client.call(bucket.request(endpoints::GetBucket)).await?.undo_period_seconds;
+    let undo = client.call(bucket.request(endpoints::GetUndo)).await?;
+    let is_at_risk = undo.kept_versions > 0 && may_shorten(wanted, own, undo.period_seconds);
+    Ok(is_at_risk.then_some(PurgedVersions { versions: undo.kept_versions, bytes: undo.kept_bytes, next: None }))
+}
+
 /// Counts the kept versions under a prefix, and with `apply` purges them.
 pub(super) async fn purge(
     client: &Client,
@@ -69,6 +88,13 @@ pub(super) async fn purge(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_period_that_may_be_shorter_risks_versions() {
+        let shortens = |text: &str, own| may_shorten(parse_period(text).unwrap(), own, 60);
+        assert!(shortens("none", None) && shortens("59s", Some(60)) && shortens("default", Some(60)));
+        assert!(!shortens("60s", None) && !shortens("1d", Some(60)) && !shortens("default", None));
+    }
 
     #[test]
     fn a_period_is_printed_as_it_is_typed() {

@@ -64,6 +64,15 @@ async fn the_advice_leads_from_a_deleted_bucket_to_its_objects_and_to_their_eras
     paste(preview.split_once("run: ").unwrap().1);
     assert_eq!(service.json("bucket show logs")["usage"]["objects"], 1);
 
+    for period in ["none", "2d", "default"] {
+        service.assert_fails(&format!("bucket set logs --size 1GB --undo-period {period}"), 1, &["2 kept versions", "--apply"]);
+    }
+    let before = service.json("bucket show logs");
+    assert_contains(&service.text("bucket set logs --size 2GB --dry-run"), &["Nothing was changed"]);
+    assert_eq!(service.json("bucket show logs")["quota"], before["quota"]);
+    assert!(before["quota"]["bytes"].is_null() && before["undoPeriodSeconds"] == 3 * 86_400, "{before}");
+    assert_eq!(service.json("bucket set logs --undo-period 2d --apply")["undoPeriodSeconds"], 2 * 86_400);
+
     assert_eq!(service.json("trash purge logs --kept-versions")["versions"], 2);
     assert_eq!(service.json("trash purge logs --kept-versions --prefix a. --apply")["versions"], 1);
     assert_eq!(service.json("lifecycle set logs --expire-noncurrent now --apply")["kept"]["versions"], 1);
