@@ -87,6 +87,9 @@ fn completeness(total: &Rewind, kept: Option<&Undo>) -> String {
 
 pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
     let RewindArguments { bucket, to, prefix, key, confirmation: Confirmation { apply, .. }, resume } = arguments;
+    if prefix.as_deref() == Some("") {
+        return Err(Failure::invalid("--prefix is empty. Omit it to rewind the whole bucket."));
+    }
     let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), key, apply, after: None, restart: !resume };
     let scope = match &request.key {
         Some(key) => option("--key", key),

@@ -50,6 +50,7 @@ async fn the_advice_leads_from_a_deleted_bucket_to_its_objects_and_to_their_eras
         succeed(&service.root, S3Request::new("PUT", path("logs", key)).body("old")).await;
     }
     service.assert_fails("bucket rewind logs --to 1h", 1, &["was created at", "bucket history logs"]);
+    service.assert_fails("bucket rewind logs --to 0 --prefix=", 1, &["--prefix is empty"]);
     // A preview reports the gateway's time.
     let to = service.json("bucket rewind logs --to 0")["to"].as_str().unwrap().to_owned();
     for target in ["/logs/a", "/logs/a.bak", "/logs"] {
