@@ -34,6 +34,7 @@ class History(Trail):
         print(answer)
         self.assertRegex(answer, rf"DeleteObjects +deleted +user ann +{ann[0]} +127\.0\.0\.1 +\S+ +2027/cat\.jpg\n")
         self.assertNotIn("Warning", answer)
+        self.assertRegex(answer, r"run: cairn admin bucket rewind photos .*--to \S+\.\d{3}\S+ .*--key '?2027/cat\.jpg'?\n$")
         [item] = self.history("photos", "--prefix", "2027/", gateway=asked)["items"]
         self.assertLess(abs(datetime.fromisoformat(item["time"]) - datetime.now(UTC)).total_seconds(), 120)
         self.assertIn("No deletion of this key", asked.run("bucket history photos --key 2027/dog.jpg").stdout)
@@ -49,7 +50,7 @@ class History(Trail):
         for command in ["bucket history photos --prefix todo", "key list", f"key show {key}"]:
             shown = self.gateway.run(command).stdout
             self.assertIn(text, shown)
-            self.assertNotIn("--data", shown)
+            self.assertNotIn("--data", shown.partition("To preview a rewind")[0])
 
     def test_who_deleted_an_object(self) -> None:
         self.embedded()
@@ -65,7 +66,10 @@ class History(Trail):
         self.assertEqual(summary(history), [*expected, ("CreateBucket", "changed", None)])
         self.assertEqual((history["items"][0]["requestId"], history["coverage"]["gaps"]), (deleted, []))
         shown = self.admin("bucket history photos").split("\n")
-        self.assertEqual((len(shown), [line for line in shown if not line.isprintable()]), (7, []))
+        self.assertEqual((len(shown), [line for line in shown if not line.isprintable()]), (8, []))
+        cut_off = self.admin("bucket history photos --limit 1")
+        self.assertIn("may have begun earlier", cut_off)
+        self.assertNotIn("bucket rewind", cut_off)
 
         self.s3.delete_object(Bucket="photos", Key="2027/dog.jpg")
         self.gateway.kill()

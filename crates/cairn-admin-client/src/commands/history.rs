@@ -1,8 +1,11 @@
 //! `cairn admin bucket history`.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use cairn_admin_api::{BucketHistory, HistoryFilter, HistoryItem, LIST_LIMIT_MAX, Limit, endpoints};
+use cairn_config::command::{complete, option};
+use cairn_config::value::past_time;
 use clap::Args;
 
 use crate::output::Output;
@@ -58,7 +61,37 @@ pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArgum
         filter.after.clone_from(&all.next);
     }
     all.items.sort_by(|first, second| second.time.cmp(&first.time));
-    output.verbatim(&all, || render(&all, &filter))
+    output.verbatim(&all, || {
+        let advice = name.as_deref().and_then(|name| rewind_advice(name, &all, &filter));
+        render(&all, &filter) + advice.as_deref().unwrap_or_default()
+    })
+}
+
+/// The time one second before `time`. Both are in ISO 8601, and `time` is in UTC.
+fn second_before(time: &str) -> Option<String> {
+    let date = time.get(..10)?;
+    let parsed = past_time(time, Duration::MAX).ok()?;
+    // In the first second of a day, an offset of one minute avoids calculating the previous date.
+    let (second, zone) = (parsed.as_secs() % 86_400).checked_sub(1).map_or((59, "+00:01"), |second| (second, "Z"));
+    Some(format!("{date}T{:02}:{:02}:{:02}.{:03}{zone}", second / 3600, second / 60 % 60, second % 60, parsed.subsec_millis()))
+}
+
+/// How to undo the deletions and overwrites that are shown, if there are any.
+fn rewind_advice(bucket: &str, history: &BucketHistory, filter: &HistoryFilter) -> Option<String> {
+    let oldest = history.items.iter().rfind(|item| item.key.is_some() && item.result != "restored")?;
+    if history.next.is_some() {
+        return Some(
+            "The changes may have begun earlier. Before a rewind, raise --limit until the oldest is shown.\n".to_owned(),
+        );
+    }
+    // An entry's time is just after its commit, so a rewind to that time would keep the change.
+    let to = second_before(&oldest.time)?;
+    let named = |name: &str, value: Option<&str>| value.filter(|text| !text.is_empty()).map_or_default(|text| option(name, text));
+    let tenant = named("--tenant", filter.tenant.as_deref());
+    let command = complete(&format!("cairn admin bucket rewind {bucket}{tenant} --to {to}"));
+    // A key can look like a command, so it is added after the completion.
+    let (prefix, key) = (named("--prefix", filter.prefix.as_deref()), named("--key", filter.key.as_deref()));
+    Some(format!("To preview a rewind to just before the oldest deletion or overwrite shown, run: {command}{prefix}{key}\n"))
 }
 
 fn cells(item: &HistoryItem) -> Vec<String> {
@@ -104,4 +137,16 @@ fn render(history: &BucketHistory, filter: &HistoryFilter) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_suggested_time_is_one_second_earlier() {
+        assert_eq!(second_before("2027-01-31T18:00:00.042Z").unwrap(), "2027-01-31T17:59:59.042Z");
+        let parse = |text: &str| past_time(text, Duration::MAX).unwrap();
+        assert_eq!(parse(&second_before("2027-01-01T00:00:00.500Z").unwrap()), parse("2026-12-31T23:59:59.500Z"));
+    }
 }
