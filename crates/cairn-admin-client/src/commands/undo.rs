@@ -38,7 +38,7 @@ pub(super) fn kept(versions: u64, size: u64) -> String {
 pub(super) fn summary(undo: &Undo) -> String {
     let period = format_period(Some(undo.period_seconds));
     let Some(since) = &undo.complete_since else { return period };
-    let cause = if undo.shortened { ", because kept versions gave way to writes or were purged" } else { "" };
+    let cause = if undo.shortened { ", because a purge, a shorter period or a lack of space removed older versions" } else { "" };
     format!("{period}, with {}\nA rewind is complete back to {since}{cause}", kept(undo.kept_versions, undo.kept_bytes))
 }
 

@@ -44,8 +44,7 @@ fn report(bucket: &str, request: &ExpireNow, counts: &LifecycleCounts, purged: &
     if request.noncurrent_versions {
         rows.push(row(["Noncurrent versions", &number(counts.deleted), &bytes(counts.deleted_bytes)]));
         rows.push(row(["Delete markers", &number(counts.markers_removed), "-"]));
-        let what = if request.apply { "Kept versions, including these" } else { "Versions kept for a rewind" };
-        rows.push(row([what, &number(purged.versions), &bytes(purged.bytes)]));
+        rows.push(row(["Versions kept for a rewind", &number(purged.versions), &bytes(purged.bytes)]));
     }
     if request.uploads {
         rows.push(row(["Incomplete uploads, also running ones", &number(counts.uploads_aborted), "-"]));
