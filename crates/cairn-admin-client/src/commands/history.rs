@@ -88,10 +88,10 @@ fn rewind_advice(bucket: &str, history: &BucketHistory, filter: &HistoryFilter) 
     let to = second_before(&oldest.time)?;
     let named = |name: &str, value: Option<&str>| value.filter(|text| !text.is_empty()).map_or_default(|text| option(name, text));
     let tenant = named("--tenant", filter.tenant.as_deref());
-    let command = complete(&format!("cairn admin bucket rewind {bucket}{tenant} --to {to}"));
+    let command = complete(&format!("run: cairn admin bucket rewind {bucket}{tenant} --to {to}"));
     // A key can look like a command, so it is added after the completion.
     let (prefix, key) = (named("--prefix", filter.prefix.as_deref()), named("--key", filter.key.as_deref()));
-    Some(format!("To preview a rewind to just before the oldest deletion or overwrite shown, run: {command}{prefix}{key}\n"))
+    Some(format!("To preview a rewind to just before the oldest deletion or overwrite shown, {command}{prefix}{key}\n"))
 }
 
 fn cells(item: &HistoryItem) -> Vec<String> {
