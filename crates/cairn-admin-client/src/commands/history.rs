@@ -69,11 +69,8 @@ pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArgum
 
 /// The time one second before `time`. Both are in ISO 8601, and `time` is in UTC.
 fn second_before(time: &str) -> Option<String> {
-    let date = time.get(..10)?;
-    let parsed = past_time(time, Duration::MAX).ok()?;
-    // In the first second of a day, an offset of one minute avoids calculating the previous date.
-    let (second, zone) = (parsed.as_secs() % 86_400).checked_sub(1).map_or((59, "+00:01"), |second| (second, "Z"));
-    Some(format!("{date}T{:02}:{:02}:{:02}.{:03}{zone}", second / 3600, second / 60 % 60, second % 60, parsed.subsec_millis()))
+    let earlier = past_time(time, Duration::MAX).ok()?.checked_sub(Duration::from_secs(1))?;
+    Some(cairn_s3_wire::text::date::iso8601_string(earlier.as_millis().try_into().ok()?))
 }
 
 /// How to undo the deletions and overwrites that are shown, if there are any.
@@ -146,7 +143,6 @@ mod tests {
     #[test]
     fn the_suggested_time_is_one_second_earlier() {
         assert_eq!(second_before("2027-01-31T18:00:00.042Z").unwrap(), "2027-01-31T17:59:59.042Z");
-        let parse = |text: &str| past_time(text, Duration::MAX).unwrap();
-        assert_eq!(parse(&second_before("2027-01-01T00:00:00.500Z").unwrap()), parse("2026-12-31T23:59:59.500Z"));
+        assert_eq!(second_before("2027-01-01T00:00:00.500Z").unwrap(), "2026-12-31T23:59:59.500Z");
     }
 }
