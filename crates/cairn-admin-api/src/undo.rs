@@ -34,7 +34,7 @@ pub struct Undo {
     /// A rewind to any time from this one on is complete, ISO 8601. Absent if the period is 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_since: Option<String>,
-    /// Whether that time is within the period, because kept versions gave way to writes or were purged.
+    /// Whether that time is within the period, because a purge, a shorter period or a lack of space removed versions.
     pub shortened: bool,
 }
 

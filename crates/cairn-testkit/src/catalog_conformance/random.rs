@@ -437,8 +437,9 @@ impl Run<'_> {
         let object = Object { content_type, completion: Some(upload.id), ..self.object(content) };
         if check.is_ok() {
             self.model.uploads.retain(|other| other.id != upload.id);
-            // An immediate retry returns the same result and changes nothing.
-            assert_eq!(self.world.catalog.commits().complete_upload(request).await, result);
+            // An immediate retry returns the same version, and changes nothing.
+            let repeated = result.clone().map(|first| cairn_catalog::Written { has_overwritten: Some(false), ..first });
+            assert_eq!(self.world.catalog.commits().complete_upload(request).await, repeated);
         }
         self.wrote(&upload.key, result, check.map(|()| object));
     }

@@ -255,6 +255,7 @@ async fn an_interrupted_run_leaves_the_previous_backup_whole() {
     let first = scratch.json(&service.data, "create backup");
     let assert_unchanged = || assert_eq!(scratch.json(Path::new("."), "verify backup")["taken"], first["contents"]["taken"]);
     succeed(&service.root, S3Request::new("DELETE", path("bucket", "old"))).await;
+    service.text("trash purge bucket --kept-versions --apply");
     put(&service, "new", vec![2; 100_000]).await;
 
     // A run fails at its last step.

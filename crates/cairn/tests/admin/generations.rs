@@ -44,6 +44,7 @@ async fn a_deletion_can_be_undone_for_seven_days() {
     put(&service, "deleted", vec![1; 100_000]).await;
     create("");
     succeed(&service.root, S3Request::new("DELETE", path("bucket", "deleted"))).await;
+    service.text("trash purge bucket --kept-versions --apply");
     create("");
     assert!(get(&scratch.restore(" --generation 1").root, "deleted").await == Some(vec![1; 100_000]));
     let newest = scratch.restore("");

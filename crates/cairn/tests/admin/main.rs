@@ -123,7 +123,9 @@ async fn a_bucket_key_can_access_only_its_bucket() {
     }
     all_denied(&key, vec![S3Request::new("GET", path("mine", ""))], "a former bucket's key").await;
     assert_eq!(names_of_buckets(&key).await, Vec::<String>::new());
-    assert!(service.text("key list").contains("a deleted bucket"));
+    // The former bucket is in the trash, because it has kept versions.
+    let keys = service.text("key list");
+    assert!(keys.contains("trash-") && !keys.contains("mine ("), "{keys}");
 }
 
 #[tokio::test]

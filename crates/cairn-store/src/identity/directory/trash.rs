@@ -153,9 +153,7 @@ impl Directory {
         let store = self.databases.get(bucket.id.database())?;
         let usage = store.usage(bucket.id).await?;
         let deletion = async { Ok(self.objects.delete_bucket(author, bucket.id).await?) };
-        if usage.has_versions() {
-            Err(StoreError::BucketNotEmpty.into())
-        } else if usage.kept.versions == 0 || store.undo_period(bucket).is_zero() {
+        if usage.has_versions() || usage.kept.versions == 0 || store.undo_period(bucket).is_zero() {
             deletion.await
         } else {
             self.with_terms(author, bucket, by, deletion).await
